@@ -50,6 +50,10 @@ pub mod admin {
         pub use crate::admin::paths::{PathState, PathStatus};
     }
 
+    pub mod room {
+        pub use crate::admin::room::{Data, Need, Outlook, Size};
+    }
+
     pub mod placement {
         pub use crate::admin::finding::{NetworkNames, ServiceState, ServiceStatus};
         pub use crate::admin::placement::*;
@@ -111,6 +115,10 @@ pub mod mounts {
 pub mod protection {
     pub use crate::admin::inventory::*;
     pub use crate::node::protection::*;
+}
+
+pub mod room {
+    pub use crate::node::room::{Place, look};
 }
 
 pub mod sandbox {

@@ -14,6 +14,7 @@ pub mod pacemaker;
 pub mod points;
 pub(crate) mod protection;
 pub mod rewind;
+pub(crate) mod room;
 pub mod running;
 pub mod sandbox;
 pub mod service_run;

@@ -27,6 +27,7 @@ use nbd_server::config::{Config, DEFAULT_FILE, Node};
 use nbd_server::internal::admin::Request;
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
+use repl_base::nodes::room::{Need, Survey};
 use repl_base::nodes::send::{send, send_with_bar};
 use repl_base::nodes::ssh::is_caller_brief;
 use repl_base::system::host::host_name;
@@ -292,7 +293,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
                 confirm::wipe(config, node, contents)?;
             }
             create::create(config, node, wipe, contents)?;
-            storage::warn_of_sparse_stores(node, &config.volumes);
+            Survey::of(config, node, [node], |_| Need::default()).warn();
             for text in create::copy_on_write::problems(config, node) {
                 eprintln!("replctl: warning: {text}");
             }
@@ -302,6 +303,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             lost_points::warn_of_own(config, node);
             storage::warn_of_foreign_stores(config, node);
             confirm::invalidate(&config.resource, &node.name)?;
+            storage::require_room_for_copy(config, node, &node.name, &node.name)?;
             invalidate(node, force, timeout * 1000)
         }
         Verb::Status {
@@ -382,6 +384,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         }
         Verb::Return { peer, timeout } => {
             let peer = known_peer(config, node, peer)?;
+            storage::require_room_for_copy(config, node, &peer, &config.resource)?;
             let request = Request::Return {
                 peer: peer.clone(),
                 timeout_ms: timeout * 1000,
@@ -392,6 +395,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             let peer = known_peer(config, node, peer)?;
             repl_drbd::refuse_early_witness(config, node, &peer)?;
             confirm::replace(&peer)?;
+            storage::require_room_for_copy(config, node, &peer, &config.resource)?;
             let request = Request::Replace {
                 peer: peer.clone(),
                 timeout_ms: timeout * 1000,
@@ -418,18 +422,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
             if grow {
                 attach::check_growable(node, &volume)?;
             }
-            let timeout_ms = timeout * 1000;
-            let request = Request::Resize {
-                volume: volume.clone(),
-                size,
-                force,
-                timeout_ms,
-            };
-            let bar = || Waiting::start("resize", timeout_ms);
-            let resize = || send_with_bar(bar, node, &request);
             let resized = nbd_server::config::Volume::named(&volume, size);
-            storage::growing(node, resize)
-                .map_err(|failure| storage::with_local_cause(failure, node, &resized))?;
+            storage::resize(config, node, &resized, force, timeout * 1000)?;
             if !force {
                 repl_drbd::warn_of_growth(node);
             }

@@ -45,7 +45,7 @@ volume raw c 256M
 place pbx-b-db /dev/vg/b
 accepted pbx-b "replctl create"
 uses_at_most pool 0
-expect_output "warning: the thin pool vg/pool has 32 MiB free.* 48 MiB"
+expect_output "warning: on pbx-b: the thin pool vg/pool has 32 MiB free.* 48 MiB"
 try pbx-b "replctl check" || :
 expect_output "^WARN +space .*vg/pool has 32 MiB free.*\[thin-pool\]"
 say "create takes nothing from a pool, and check names a pool that cannot hold its store"
@@ -127,6 +127,16 @@ try pbx-c "replctl check" || :
 ! has_output thin-pool || fail "check warns of a store that is written in full"
 say "a pool that does not clear new chunks gets all zeroes or none, and both remedies work"
 
+must lvcreate -qq --snapshot -n before vg/c
+refused pbx-c "a snapshot may share" "replctl create --wipe"
+[ -e $disk/pbx-c/data/meta ] || fail "a refused create has removed the node"
+try pbx-c "replctl check" || :
+expect_output "^WARN +space .*vg/raw .* can take another 48 MiB.*snapshot"
+must lvremove -qq -y vg/before
+accepted pbx-c "replctl create --wipe"
+uses_at_most raw $((48 << 10))
+say "the chunks that a snapshot shares need room, until it is removed"
+
 accepted pbx-a "replctl create"
 for n in "${names[@]}"; do start "$n"; done
 for n in "${names[@]}"; do within 30 answers "$n"; done
@@ -150,18 +160,19 @@ uses_at_most pool $((2048 + 64))
 must nbd-client -d /dev/nbd0
 say "a trim of the whole volume takes no space, and the stores stay exact"
 
-refused pbx-a pbx-c "replctl resize db 96MiB"
-grep -q "the thin pool vg/raw has .* would take 48 MiB" /run/pbx-c.log || fail "the log of pbx-c does not name the pool"
+refused pbx-a "no space on pbx-c: the thin pool vg/raw has" "replctl resize db 96MiB"
 uses_at_most raw $((48 << 10))
-follow lvextend /run/pbx-c.log
+follow lvextend $T/refused.log
 within 30 try pbx-a "replctl resize db 96MiB"
+expect_output "warning: on pbx-b: the thin pool vg/pool has .* can take"
+within 30 says pbx-a "the stores of pbx-b can outgrow the thin pool vg/pool"
 grep -q "the thin pool vg/pool has .* can take" /run/pbx-b.log || fail "pbx-b does not warn of its pool"
 volume pool more 64M
 place pbx-b-more /dev/vg/more
 write_config db=96MiB more=64MiB
 volume raw a 64M
 place pbx-a-more /dev/vg/a
-refused pbx-a "On pbx-a, the thin pool vg/raw has" "replctl add-volume more"
+refused pbx-a "no space on pbx-a: the thin pool vg/raw has" "replctl add-volume more"
 place pbx-a-more $disk/pbx-a-more
 within 30 try pbx-a "replctl add-volume more"
 uses_at_most pool $((2048 + 64))

@@ -189,6 +189,11 @@ say "all hosts were upgraded, one after the other, and $(written) blocks written
 install old pbx-a
 follows old
 refuses_upgrade pbx-a pbx-c
+# Versions up to 0.7.0 cannot tell their free space.
+ctl pbx-b return pbx-c 2> "$T/said"
+grep -q "free space of pbx-c was not looked at" "$T/said" || die "the room of a released node passes unseen: $(cat "$T/said")"
+is_early_build || ctl pbx-b status --all | tr -s ' \n' ' ' | grep -q "free space and stores[a-z, ]* of pbx-c are not compared" ||
+    die "the verdict passes the room of a released node unseen"
 say "released nodes follow a new Primary"
 fail_over pbx-a
 by new start pbx-b

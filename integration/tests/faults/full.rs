@@ -5,6 +5,8 @@ use std::os::unix::fs::{MetadataExt, symlink};
 use std::process::Command;
 
 use integration::{BOUND, MIB, Scene, small};
+use nbd_server::admin::client::Client;
+use nbd_server::internal::admin::Request;
 use nbd_server::internal::service_run;
 use tempfile::TempDir;
 use tools::cluster::{Spec, exit};
@@ -122,10 +124,22 @@ pub(crate) fn a_refused_resize_leaves_every_disk_as_free_as_before() {
     };
     let before = sizes();
     // No node has space for the first size. Only the third node lacks space for the second.
-    for size in ["1TiB", "20GiB"] {
-        let refused = scene.cluster.ctl(0, &["resize", "db", size], BOUND);
-        let refused = refused.expect("it runs");
-        assert!(refused.stderr.contains("no space"), "{}", refused.stderr);
+    for (size, host) in [(1 << 40, "pbx-a"), (20 << 30, "pbx-c")] {
+        let refused = scene
+            .cluster
+            .ctl(0, &["resize", "db", &u64::to_string(&size)], BOUND);
+        let text = refused.expect("it runs").stderr;
+        assert!(text.contains(&format!("no space on {host}: ")), "{text}");
+        // The nodes must also refuse a client that has not looked, such as an older `replctl`.
+        let request = Request::Resize {
+            volume: "db".into(),
+            size,
+            force: false,
+            timeout_ms: 60_000,
+        };
+        let socket = scene.cluster.nbd_socket(0).with_file_name("admin.sock");
+        let answer = Client::connect(&socket).and_then(|mut client| client.request(&request));
+        assert!(format!("{answer:?}").contains("no space"), "{answer:?}");
         let given_back = scene.cluster.wait("the room is given back", BOUND, |_| {
             let now = sizes();
             Ok((now == before).then_some(()).ok_or(format!("{now:?}")))

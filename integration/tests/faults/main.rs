@@ -17,6 +17,7 @@ mod loops;
 mod lost_blocks;
 mod mounts;
 mod patience;
+mod room;
 mod stage;
 
 use integration::{Device, Disk, Network};
@@ -94,6 +95,9 @@ fn main() {
         full::a_refused_resize_leaves_every_disk_as_free_as_before,
         full::a_full_data_dir_is_reported_before_a_write_fails,
         full::check_warns_when_other_files_have_taken_the_room_for_a_resync,
+        room::growth_names_each_host_that_is_too_small_or_silent,
+        room::a_rewind_that_would_fill_another_host_locks_nothing,
+        room::a_copy_that_would_fill_its_target_needs_a_confirmation_of_its_own,
         mounts::a_directory_that_the_unit_denies_is_blamed_on_the_unit,
         mounts::an_unmounted_disk_is_not_mistaken_for_a_new_node,
         mounts::a_new_volume_is_not_made_where_its_disk_is_not_mounted,

@@ -483,6 +483,7 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
         | Request::StopVerify
         | Request::PreviewConfig { .. }
         | Request::Inventory { .. }
+        | Request::Room { .. }
         | Request::FileSummary { .. }
         | Request::OfferRecord { .. }
         | Request::SetFindings { .. }

@@ -54,6 +54,7 @@ pub mod remote;
 pub(crate) mod remount;
 pub(crate) mod repairs;
 pub(crate) mod repeats;
+pub(crate) mod room;
 pub(crate) mod roster;
 pub mod service;
 pub(crate) mod silence;

@@ -10,6 +10,7 @@ use super::adjusted::Line;
 use super::facts::Facts;
 use super::inventory::{Inventory, Query};
 use super::points::{Closest, Offer, Wanted};
+use super::room::{Need, Outlook};
 use super::votes::Decision;
 use super::{AdminError, Event, ExitCode, Finding, Report, service};
 
@@ -209,6 +210,11 @@ pub enum Request {
         /// The units and accounts to look up.
         query: Query,
     },
+    /// Judges this host's room for a command: [`Response::Room`]. Changes nothing.
+    Room {
+        /// The command's changes on this host.
+        need: Need,
+    },
     /// Reads the summary that this host's `auto-failover` offers: [`Response::FileSummary`].
     FileSummary {
         /// The length of the parts so far.
@@ -376,6 +382,7 @@ impl Request {
             | Self::Adjust { dry_run: true, .. }
             | Self::PreviewConfig { .. }
             | Self::Inventory { .. }
+            | Self::Room { .. }
             | Self::FileSummary { .. }
             | Self::OfferRecord { .. }
             | Self::SetFindings { .. }
@@ -467,6 +474,8 @@ pub enum Response {
     },
     /// The answer to `inventory`, or the reason why the host cannot be examined.
     Inventory(Result<Inventory, String>),
+    /// The answer to `room`, or the reason why the host cannot be examined.
+    Room(Result<Outlook, String>),
     /// The next part of the summary, which is empty at its end.
     FileSummary(Result<String, String>),
     /// The answer to `take-lease`.

@@ -341,7 +341,7 @@ impl Origin {
             // A device that has followed the Primary is detached on another host.
             Request::ReleaseLease { .. } => has_data,
             Request::Inventory { .. } | Request::FileSummary { .. } => has_data,
-            Request::OfferRecord { .. } => has_data,
+            Request::OfferRecord { .. } | Request::Room { .. } => has_data,
             Request::Facts { .. } | Request::Follow { .. } => self != Self::Network,
             Request::OmitRepeats | Request::FollowService => true,
             _ => self == Self::Host,
@@ -373,6 +373,12 @@ mod tests {
             (
                 Request::Inventory {
                     query: Default::default(),
+                },
+                [true, true, false],
+            ),
+            (
+                Request::Room {
+                    need: Default::default(),
                 },
                 [true, true, false],
             ),

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::attached::observe_used;
 use super::software::{List, Question, helper};
-use super::{needs, pacemaker, protection};
+use super::{needs, pacemaker, protection, room};
 use crate::admin::facts::containers::{self, Containers};
 use crate::admin::facts::pacemaker::NoView;
 use crate::admin::facts::topics::{self, ConfigFile, Loaded, Supervisor};
@@ -70,6 +70,7 @@ pub(crate) fn all() -> Vec<Observer> {
             let used = used.iter().flatten();
             Ok(used.map(|device| device.remount(config, node)).collect())
         }),
+        observer(&topics::ROOM, room::outgrown),
         observer(&topics::CONTAINERS, containers),
         of_software(&topics::FILES, List::Files),
         of_software(&topics::HOST_FILES, List::HostFiles),

@@ -2,7 +2,7 @@
 //! node can run in spite of them.
 
 use nbd_server::admin::{Code, Report, Severity};
-use nbd_server::internal::admin::{Problem, facts};
+use nbd_server::internal::admin::{Cause, Problem, facts};
 use repl_base::nodes::queries::judge;
 
 use crate::host::{Host, Outcome};
@@ -30,7 +30,15 @@ pub(super) fn differences(host: &Host<'_>) -> Vec<Problem> {
     } else {
         verdict.differences.clone()
     };
-    let findings = differences.iter().map(|difference| difference.finding());
+    // The rows "space" have this host's shortages with their sizes.
+    let is_own_room = |cause: &&Cause| {
+        let is_room = [Code::LittleSpace, Code::ThinPool]
+            .map(Code::name)
+            .contains(&&*cause.code);
+        is_room && cause.node.as_ref() == Some(&node.name)
+    };
+    let differences = differences.iter().filter(|cause| !is_own_room(cause));
+    let findings = differences.map(|difference| difference.finding());
     let new = findings.filter(|finding| !is_told(host, &finding.text));
     Vec::from_iter(new.map(|finding| Problem::of(&finding, Severity::Degraded)))
 }

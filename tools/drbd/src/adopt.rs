@@ -8,6 +8,7 @@ use nbd_server::config::size;
 use nbd_server::internal::migration::Step;
 use nbd_server::tls::identity::{Identity, replctl};
 use repl_base::Failure;
+use repl_base::nodes::room::{Need, Survey};
 use repl_base::procedure::refused;
 use repl_base::system::drbd::sector_bytes;
 use repl_base::system::programs::within;
@@ -98,6 +99,12 @@ pub(super) fn check_node(migration: &Migration<'_>, wipe: bool) -> Result<(), Fa
         ),
         other => other.into(),
     })
+}
+
+/// Names the thin pools that this host's stores can outgrow.
+pub(super) fn warn_of_sparse_stores(migration: &Migration<'_>) {
+    let Migration { config, node, .. } = *migration;
+    Survey::of(config, node, [node], |_| Need::default()).warn();
 }
 
 /// Runs the checks of an adoption that do not depend on DRBD's state.

@@ -23,6 +23,7 @@ pub(super) fn join(
         adopt::check_node(migration, args.takeover.wipe).map_err(refused)?;
         starters::refuse(migration, &[]).map_err(refused)?;
         check_join(migration, primary.as_deref(), args.discard_writes).map_err(refused)?;
+        adopt::warn_of_sparse_stores(migration);
         confirm(Loss::DrbdCopy, migration.name())?;
         take_disks(migration).map_err(|failure| {
             failed!("{failure}. The data on this host is unchanged: fix that, and run this again")

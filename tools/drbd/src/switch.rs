@@ -97,6 +97,7 @@ fn plan(
     if !has_node {
         adopt::check(migration, args.wipe)?;
         repl_check::before_taking_disks(migration.config, migration.node)?;
+        adopt::warn_of_sparse_stores(migration);
         // A repeated run may have to start DRBD first, so its actions check the state.
         if is_fresh {
             adopt::check_drbd(migration, true)?;

@@ -23,6 +23,7 @@ use repl_operate::outdated::{self, Remedy};
 use repl_operate::released::{self, CANNOT_START, UNTIL_NEXT_START};
 use repl_operate::rollout;
 
+use super::storage::Reloading;
 use super::{confirm, lost_points, requests, storage};
 
 /// How long the web page may take until it listens.
@@ -49,13 +50,12 @@ pub(super) fn adjust(
     let own = pid.and_then(running::config_file);
     let Some(own) = own.filter(|own| is_other(own.as_path())) else {
         drop(client);
-        let discard_points = !dry_run && lost_points::confirm_reload(&wanted, node)?;
         let before = pid.and_then(|pid| running::published(pid, file, name));
+        storage::require_room_for_config(before.as_ref(), &wanted, node, Reloading::ThisHost)?;
+        let discard_points = !dry_run && lost_points::confirm_reload(&wanted, node)?;
         let moving = rollout::moving_hosts(before.as_ref(), &wanted);
-        return storage::growing(node, || {
-            let lines = requests::adjust(node, dry_run, timeout_ms, discard_points, &moving)?;
-            adjust_others(lines, before.as_ref(), &wanted, node, dry_run)
-        });
+        let lines = requests::adjust(node, dry_run, timeout_ms, discard_points, &moving)?;
+        return adjust_others(lines, before.as_ref(), &wanted, node, dry_run);
     };
     let before = pid.and_then(|pid| running::published(pid, &own, name));
     let wanted = Config::from_bytes(&own, &bytes)?;
@@ -71,6 +71,7 @@ pub(super) fn adjust(
              would change. To apply it, run: cp {new} {own} && {adjust}"
         ));
     }
+    storage::require_room_for_config(before.as_ref(), &wanted, node, Reloading::ThisHost)?;
     let text = Config::text(&bytes).unwrap_or_default();
     let preview = |may_lose| Request::PreviewConfig {
         text: text.clone(),
@@ -126,10 +127,12 @@ pub(super) fn adjust_all(
     });
     let mut request = rollout::Request::new(&config.file, text, consent, command)?;
     request.timeout_seconds = Some(timeout_seconds);
-    match prints_facts {
-        true => rollout::print_facts(&request, &node),
-        false => rollout::run(&request, &node.name, &confirm),
+    if prints_facts {
+        return rollout::print_facts(&request, &node);
     }
+    let before = pid.and_then(|pid| running::published(pid, &config.file, name));
+    storage::require_room_for_config(before.as_ref(), &config, &node, Reloading::AllHosts)?;
+    rollout::run(&request, &node.name, &confirm)
 }
 
 /// Adjusts the programs beside `repld`, and prints their lines after its own `lines`.

@@ -82,6 +82,17 @@ pub(super) fn replace(peer: &str) -> Result<(), Failure> {
     require(&what, peer, refusal)
 }
 
+/// Confirms a copy for which a host may lack the room. `name` differs from the command's own
+/// confirmation, so that a script does not give it by accident.
+pub(super) fn copy_without_room(name: &str, why: &str) -> Result<(), Failure> {
+    let what = format!("There is no space {why}.\nType {name} to copy the data anyway: ");
+    let refusal = format!(
+        "nothing was changed: there is no space {why}. If the volumes have less data than the \
+         Primary's stores take, give {name} as a further line on stdin"
+    );
+    require(&what, name, refusal)
+}
+
 /// Confirms a loss during a move from or to DRBD with the DRBD resource's name.
 pub(super) fn give_up_drbd(loss: Loss, resource: &str) -> Result<(), Failure> {
     let what = match loss {

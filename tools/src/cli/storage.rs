@@ -4,76 +4,153 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use nbd_server::admin::client::{Client, report_of, status_of};
-use nbd_server::admin::{AdminError, Code, ExitCode, Suspended};
-use nbd_server::config::{Config, Node, NodeRole, Volume};
+use nbd_server::admin::{AdminError, Code, ExitCode, Report, Role, Suspended};
+use nbd_server::config::{Config, Node, VOLUME_BYTES_MAX, Volume};
 use nbd_server::internal::admin::Request;
 use nbd_server::internal::admin::hold::{self, HoldId};
 use nbd_server::mounts;
-use nbd_server::stores::space;
 use repl_base::Failure;
+use repl_base::nodes::room::{Need, Size, Survey};
 use repl_base::nodes::send::{send, send_with_bar};
 use repl_base::system::blkid;
 use repl_base::ui::bar::Waiting;
 use repl_base::ui::output::print;
-use repl_volume::create::pools;
 use repl_volume::hiding;
 
-/// Warns if this host's file systems or thin pools cannot hold the stores of these volumes once they
-/// are full.
-pub(super) fn warn_of_sparse_stores(node: &Node, volumes: &[Volume]) {
-    if node.role != NodeRole::Data {
-        return;
-    }
-    let stores = volumes.iter().map(|v| (node.store_path(v), v.size_bytes));
-    let shortages = space::shortages(stores.clone()).into_iter();
-    let pools = pools::warnings(stores).into_iter().map(|p| p.to_string());
-    for text in (shortages.map(|shortage| shortage.warning())).chain(pools) {
-        eprintln!("replctl: warning: {text}");
+use super::{confirm, requests};
+
+/// Returns the volumes that `wanted` would add or grow, on a node with this report.
+fn growing<'v>(report: &Report, wanted: &'v [Volume]) -> Vec<&'v Volume> {
+    let has = |name: &str| report.volumes.iter().find(|own| own.name == name);
+    let grows = |v: &&Volume| has(&v.name).is_none_or(|own| own.size < v.size_bytes);
+    wanted.iter().filter(grows).collect()
+}
+
+fn need_of(host: &Node, volumes: &[&Volume]) -> Need {
+    let size = |volume: &&Volume| {
+        let (bytes, store) = (volume.size_bytes, host.store_path(volume));
+        (volume.name.clone(), Size { bytes, store })
+    };
+    Need {
+        sizes: volumes.iter().map(size).collect(),
+        ..Need::default()
     }
 }
 
-/// Runs a command that may add or grow volumes or the undo file, and warns if they outgrow the disk.
-pub(super) fn growing(
+/// Refuses to add or grow a volume unless every host has the room. Leaves all other refusals, as on a
+/// Secondary, to `repld`.
+fn require_room(config: &Config, node: &Node, volume: &Volume) -> Result<(), Failure> {
+    let report = report_of(node)?;
+    let volumes = growing(&report, std::slice::from_ref(volume));
+    if volumes.is_empty() || report.role != Role::Primary || volume.size_bytes > VOLUME_BYTES_MAX {
+        return Ok(());
+    }
+    Survey::of(config, node, &config.nodes, |host| need_of(host, &volumes)).require_room()
+}
+
+/// The hosts that load a new config.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reloading {
+    ThisHost,
+    AllHosts,
+}
+
+/// Looks at the hosts on which `wanted` enlarges the volumes or the undo file. `running` is the config
+/// of this host's `repld`.
+pub(super) fn require_room_for_config(
+    running: Option<&Config>,
+    wanted: &Config,
     node: &Node,
-    command: impl FnOnce() -> Result<(), Failure>,
+    reloading: Reloading,
 ) -> Result<(), Failure> {
-    let sizes = || {
-        let report = report_of(node).ok()?;
-        let volumes = report
-            .volumes
-            .iter()
-            .map(|v| Volume::named(&v.name, v.size));
-        Some((
-            Vec::from_iter(volumes),
-            report.undo.and_then(|undo| undo.size),
-        ))
+    let Some(report) = requests::optional_report(node) else {
+        return Ok(());
     };
-    let before = sizes();
-    command()?;
-    if let Some((volumes, _)) = sizes().filter(|after| Some(after) != before.as_ref()) {
-        warn_of_sparse_stores(node, &volumes);
+    // Only the Primary's reload changes them.
+    let volumes = growing(&report, &wanted.volumes);
+    let changes_volumes = reloading == Reloading::AllHosts || report.role == Role::Primary;
+    let config = running.unwrap_or(wanted);
+    let need = |host: &Node| {
+        let (_, new) = wanted.node(&host.name).ok()?;
+        let reloads = reloading == Reloading::AllHosts || host.name == node.name;
+        let old = config.undo_file(host);
+        let undo = wanted.undo_file(new).filter(|new| {
+            reloads && old.is_none_or(|old| old.path != new.path || old.bytes < new.bytes)
+        });
+        let need = Need {
+            undo_file: undo.map(|file| (file.path, file.bytes)),
+            ..need_of(new, &volumes)
+        };
+        Some(need).filter(|need| (reloads || changes_volumes) && *need != Need::default())
+    };
+    let hosts = config.nodes.iter().filter(|host| need(host).is_some());
+    let survey = Survey::of(config, node, hosts, |host| need(host).unwrap_or_default());
+    if changes_volumes {
+        return survey.require_room();
+    }
+    if let Some(why) = survey.refusal() {
+        eprintln!("replctl: warning: the Primary cannot enlarge the volumes: no space {why}");
+    }
+    survey.warn();
+    Ok(())
+}
+
+/// Looks at the room of `target` for the Primary's data. The Primary's stores can have space that holds
+/// only zeroes, so the operator may overrule a shortage by giving `name`.
+pub(super) fn require_room_for_copy(
+    config: &Config,
+    node: &Node,
+    target: &str,
+    name: &str,
+) -> Result<(), Failure> {
+    let report = requests::optional_report(node);
+    let primary = report.and_then(|report| report.status.primary);
+    let source = primary.and_then(|name| Some(config.node(&name).ok()?.1));
+    let source = source.filter(|source| source.name != target);
+    let survey = Survey::for_copy(config, node, source, config.node(target)?.1);
+    match survey.refusal() {
+        Some(why) => confirm::copy_without_room(name, &why)?,
+        None => survey.warn(),
     }
     Ok(())
 }
 
 /// Adds the cause that this host sees to a refusal to make room for `volume`. Nodes report only an
 /// error number.
-pub(super) fn with_local_cause(failure: Failure, node: &Node, volume: &Volume) -> Failure {
-    let cause = || {
-        let store = node.store_path(volume);
-        let unmounted = mounts::unmounted_above(&store, &node.sums_path());
-        let unmounted = unmounted.map(|why| format!("{why}: mount it first"));
-        unmounted.or_else(|| pools::refuse_zeroes(&store, volume.size_bytes).err())
-    };
+fn with_local_cause(failure: Failure, node: &Node, volume: &Volume) -> Failure {
+    let unmounted = || mounts::unmounted_above(&node.store_path(volume), &node.sums_path());
     match &failure {
-        Failure::Refused(error) if error.code == ExitCode::Failed => match cause() {
+        Failure::Refused(error) if error.code == ExitCode::Failed => match unmounted() {
             Some(why) => {
-                AdminError::new(error.code, format!("{error}. On {}, {why}", node.name)).into()
+                let text = format!("{error}. On {}, {why}: mount it first", node.name);
+                AdminError::new(error.code, text).into()
             }
             None => failure,
         },
         _ => failure,
     }
+}
+
+/// Gives a volume of the resource the size of `volume`.
+pub(super) fn resize(
+    config: &Config,
+    node: &Node,
+    volume: &Volume,
+    force: bool,
+    timeout_ms: u64,
+) -> Result<(), Failure> {
+    let mut present = report_of(node)?.status.volumes.into_iter();
+    if present.any(|own| own.name == volume.name) {
+        require_room(config, node, volume)?;
+    }
+    let request = Request::Resize {
+        volume: volume.name.clone(),
+        size: volume.size_bytes,
+        force,
+        timeout_ms,
+    };
+    let bar = || Waiting::start("resize", timeout_ms);
+    send_with_bar(bar, node, &request).map_err(|failure| with_local_cause(failure, node, volume))
 }
 
 /// Adds a volume of the config.
@@ -84,10 +161,10 @@ pub(super) fn add_volume(
     timeout_ms: u64,
 ) -> Result<(), Failure> {
     let listed = config.volumes.iter().find(|v| v.name == volume);
+    listed.map_or(Ok(()), |volume| require_room(config, node, volume))?;
     let request = Request::AddVolume { volume, timeout_ms };
     let bar = || Waiting::start("add-volume", timeout_ms);
-    let add = || send_with_bar(bar, node, &request);
-    growing(node, add).map_err(|failure| match listed {
+    send_with_bar(bar, node, &request).map_err(|failure| match listed {
         Some(volume) => with_local_cause(failure, node, volume),
         None => failure,
     })?;

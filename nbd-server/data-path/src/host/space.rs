@@ -22,17 +22,28 @@ pub struct Shortage {
 }
 
 impl Shortage {
-    /// The warning for a shortage of sparse stores.
-    #[must_use]
-    pub fn warning(&self) -> String {
+    fn text(&self, need: &str) -> String {
         let files = self.files.iter().map(|file| file.display().to_string());
         format!(
-            "the file system of {} has {} free, and full stores need {} more: this node fails when \
-             the space is used up; make the file system larger, or free some space",
+            "the file system of {} has {} free, and {need} {} more",
             files.collect::<Vec<_>>().join(", "),
             rounded(self.free_bytes),
             rounded(self.needed_bytes),
         )
+    }
+
+    /// The message for data that a command is about to write.
+    #[must_use]
+    pub fn refusal(&self) -> String {
+        self.text("the data needs") + ": make the file system larger, or free some space"
+    }
+
+    /// The warning for a shortage of sparse stores.
+    #[must_use]
+    pub fn warning(&self) -> String {
+        self.text("full stores need")
+            + ": the node fails when the space is used up; make the file system larger, or free \
+               some space"
     }
 }
 

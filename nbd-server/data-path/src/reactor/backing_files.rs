@@ -22,6 +22,7 @@ use replicator::meta::volumes::{VolumeRecord, Volumes};
 use replicator::store::sums;
 use replicator::types::{Ticket, VolumeId};
 
+pub use self::capacity::checksum_shortage;
 use super::available_bytes;
 use super::file::{OpenError, OpenedFile};
 use crate::host::inspect::{Kind, inspect};

@@ -6,6 +6,7 @@
 //! around the first write to a chunk, and the halves of a new mirror can differ.
 
 mod kernel;
+mod sharing;
 mod space;
 #[cfg(test)]
 mod tests;
@@ -41,6 +42,8 @@ pub struct ThinPool {
     pub free_bytes: u64,
     /// Whether the rest of a chunk still reads as zeroes after the first write to it.
     pub clears_chunks: bool,
+    /// Whether a discard takes chunks away from a volume.
+    pub takes_discards: bool,
 }
 
 /// A device that takes its space from a pool.
@@ -54,8 +57,17 @@ pub struct ThinVolume {
     pub bytes: u64,
     /// The part of the device that has space in the pool.
     pub used_bytes: u64,
+    /// The most of those bytes that a snapshot shares. A write to them takes new space.
+    pub shared_bytes: u64,
     /// Whether the examined path is this device, and not a file or another device above it.
     pub is_direct: bool,
+}
+
+impl ThinVolume {
+    /// Returns the most space that writes to the device can still take.
+    fn lacking_bytes(&self) -> u64 {
+        self.bytes.saturating_sub(self.used_bytes) + self.shared_bytes
+    }
 }
 
 /// The thin storage below one path.
@@ -93,6 +105,7 @@ impl Storage {
         let host = Host {
             sys: Path::new("/sys"),
             ask: &kernel::targets,
+            shared_chunks: &sharing::shared_chunks_max,
         };
         host.examine(&format!("{}:{}", major(number), minor(number)), is_device)
     }
@@ -126,6 +139,8 @@ struct Host<'h> {
     sys: &'h Path,
     /// Asks the device mapper about the device with a name.
     ask: &'h dyn Fn(&str, Query) -> io::Result<Vec<Target>>,
+    /// Reads from the metadata on a device how many chunks the volume with a number may share.
+    shared_chunks: &'h dyn Fn(&Path, u64) -> Option<u64>,
 }
 
 impl Host<'_> {
@@ -209,6 +224,14 @@ impl Host<'_> {
                 _ => 0,
             };
             let (name, is_lvm) = (attribute(&pool, "dm/name")?, is_lvm_pool(&pool));
+            let used_bytes = number(status.word(0)?)? * SECTOR_BYTES;
+            let shared_chunks = || {
+                let metadata = self.device(pool_table.word(0)?).canonicalize().ok()?;
+                let metadata = Path::new("/dev").join(metadata.file_name()?);
+                (self.shared_chunks)(&metadata, number(table.word(1)?)?)
+            };
+            // Without the metadata, every chunk counts as shared.
+            let shared_bytes = shared_chunks().map_or(u64::MAX, |n| n.saturating_mul(chunk_bytes));
             Some(ThinVolume {
                 device: device.file_name()?.to_string_lossy().into_owned(),
                 pool: ThinPool {
@@ -216,9 +239,11 @@ impl Host<'_> {
                     is_lvm,
                     free_bytes: free_chunks * chunk_bytes,
                     clears_chunks: !pool_table.text.contains("skip_block_zeroing"),
+                    takes_discards: !pool_table.text.contains("ignore_discard"),
                 },
                 bytes: status.sectors * SECTOR_BYTES,
-                used_bytes: number(status.word(0)?)? * SECTOR_BYTES,
+                used_bytes,
+                shared_bytes: shared_bytes.min(used_bytes),
                 is_direct,
             })
         };

@@ -16,6 +16,7 @@ use crate::admin::files::FilesReport;
 use crate::admin::hardware::HardwareAddress;
 use crate::admin::inventory::{Servers, Step};
 use crate::admin::remount::{LastMounts, Remount};
+use crate::admin::room::Outgrown;
 use crate::admin::service::ServiceReport;
 use crate::config::Config;
 use crate::config::history::History;
@@ -51,6 +52,8 @@ pub(crate) const VERSIONS: Topic<Entries> = Topic::new("versions", "versions", 6
 pub(crate) const SERVERS: Topic<Servers> = Topic::new("servers", "versions", 30);
 /// The mount points of network file systems inside the service's directories.
 pub(crate) const SHARES: Topic<BTreeSet<String>> = Topic::new("shares", "shares", 30);
+/// The storage that cannot hold the full stores.
+pub(crate) const ROOM: Topic<Vec<Outgrown>> = Topic::new("room", "free space and stores", 60);
 /// The devices that are in use. Empty under `auto-failover`, which sets them up itself.
 pub(crate) const MOUNTS: Topic<Vec<Remount>> = Topic::new("mounts", "mounts", 10);
 pub(crate) const LAST_MOUNTS: Topic<Option<LastMounts>> = Topic::new("last-mounts", "mounts", 0);

@@ -8,6 +8,7 @@ mod footprint;
 mod local;
 mod needs;
 mod offer;
+mod room;
 pub(crate) mod servers;
 pub(crate) mod settings;
 mod versions;
@@ -23,8 +24,9 @@ use crate::admin::{Code, Finding, Report, Severity};
 use crate::config::{Config, Node, NodeRole};
 
 /// The rules for each data host by itself.
-const OF_HOST: [fn(&Config, Host<'_>) -> Found; 5] = [
+const OF_HOST: [fn(&Config, Host<'_>) -> Found; 6] = [
     needs::of_host,
+    room::of_host,
     footprint::of_host,
     offer::of_host,
     settings::not_loaded,

@@ -117,6 +117,7 @@ impl Commands {
             | Request::Adjust { .. }
             | Request::PreviewConfig { .. }
             | Request::Inventory { .. }
+            | Request::Room { .. }
             | Request::FileSummary { .. }
             | Request::OfferRecord { .. }
             | Request::SetFindings { .. }

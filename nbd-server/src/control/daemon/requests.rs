@@ -217,6 +217,14 @@ impl Daemon {
                 let job = move || protection::inventory(&config, &node, &query);
                 Ok(Response::Inventory(self.cx.worker.run_or_say(job).await))
             }
+            Request::Room { need } => {
+                let (config, node, volumes) = (self.cx.config(), self.cx.node(), self.cx.volumes());
+                let job = move || {
+                    let volumes = volumes.ok_or("its repld is starting")?;
+                    Ok(crate::node::room::look(&config, &node, &volumes, &need))
+                };
+                Ok(Response::Room(self.cx.worker.run_or_say(job).await))
+            }
             Request::TakeLease {
                 volume,
                 take_over,

@@ -5,6 +5,7 @@ pub mod idle;
 pub mod in_use;
 pub mod on_disk;
 pub mod queries;
+pub mod room;
 pub mod secret;
 pub mod send;
 pub mod ssh;

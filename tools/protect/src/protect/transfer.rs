@@ -3,15 +3,16 @@
 //! A copy grows in a draft directory on its volume, and is renamed when it is complete and durable.
 //! So `auto-failover` never finds half a copy, and rsync never writes to protected data.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use nbd_server::config::{Node, Volume};
 use nbd_server::internal::config::VolumeMount;
 use repl_base::Failure;
+use repl_base::nodes::room::{Data, Survey};
 use repl_base::procedure::check_interrupt;
 use repl_base::system::anchor::{Anchor, Entry};
 use repl_base::system::paths::below;
@@ -19,7 +20,6 @@ use repl_base::system::tree::{self, TreeStats, cannot};
 use repl_base::system::{confined, mounts};
 use repl_service::files::edits::hidden;
 use repl_service::manifest::{self, PROTECT_DRAFTS as DRAFTS};
-use repl_volume::create::pools;
 
 use super::args::Keep;
 use super::database_files::{
@@ -118,18 +118,26 @@ pub(super) fn withdraw_unused(job: &Job<'_>) -> Result<(), Failure> {
         .try_for_each(|(mount, dir)| withdraw(mount, dir))
 }
 
-/// Refuses unless the directories exist, and fit on their mounted volume and in the thin pool of
-/// this host's store.
-fn check_copy(node: &Node, mount: &VolumeMount) -> Result<(), Failure> {
-    if let Some(dir) = mount.directories.iter().find(|dir| !dir.is_dir()) {
-        bail!("neither this host nor the volume has the directory {dir:?}: create it");
+/// Refuses unless the directories exist, and fit on their mounted volumes and in the stores of all
+/// hosts.
+fn check_copies(job: &Job<'_>, mounts: &[VolumeMount]) -> Result<(), Failure> {
+    let mut data = BTreeMap::new();
+    for mount in mounts {
+        if let Some(dir) = mount.directories.iter().find(|dir| !dir.is_dir()) {
+            bail!("neither this host nor the volume has the directory {dir:?}: create it");
+        }
+        let drafts = TreeStats::of(mount.directories.iter().map(|dir| draft_of(mount, dir)))?;
+        let remedy = "attach and mount the volume, and enlarge it with replctl resize --grow";
+        let trees = TreeStats::of(&mount.directories)?;
+        trees.check_room(&mount.point, &drafts, remedy)?;
+        let bytes = trees.bytes.saturating_sub(drafts.bytes);
+        let new_bytes = bytes;
+        data.insert(mount.volume.clone(), Data::Writes { bytes, new_bytes });
     }
-    let drafts = TreeStats::of(mount.directories.iter().map(|dir| draft_of(mount, dir)))?;
-    let remedy = "attach and mount the volume, and enlarge it with replctl resize --grow";
-    let trees = TreeStats::of(&mount.directories)?;
-    trees.check_room(&mount.point, &drafts, remedy)?;
-    let store = node.store_path(&Volume::named(&mount.volume, 0));
-    pools::refuse_copy(&store, trees.bytes.saturating_sub(drafts.bytes)).map_err(Failure::Failed)
+    if mounts.iter().all(|mount| mount.directories.is_empty()) {
+        return Ok(());
+    }
+    Survey::for_data(job.config, job.node, &data).require_room()
 }
 
 /// Notes the parts of the section without which the service runs now, and checks their copy.
@@ -155,7 +163,7 @@ pub(super) fn note_uncopied(job: &mut Job<'_>) -> Result<(), Failure> {
             lacking
                 .directories
                 .retain(|dir| !mount.source_of(dir).exists());
-            check_copy(job.node, &lacking)?;
+            check_copies(job, &[lacking])?;
         }
     }
     Ok(())
@@ -207,8 +215,8 @@ pub(super) fn choose(job: &mut Job<'_>, keep: Option<Keep>) -> Result<(), Failur
             tree::sync(&mount.point)?;
         }
         mount.directories.retain(|dir| !kept.contains(&dir));
-        check_copy(job.node, mount)?;
     }
+    check_copies(job, &job.pending)?;
     job.pending.retain(|mount| !mount.directories.is_empty());
     Ok(())
 }

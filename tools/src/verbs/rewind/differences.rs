@@ -7,6 +7,7 @@ use std::path::Path;
 use nbd_server::config::size;
 use nix::sys::statvfs::statvfs;
 use repl_base::Failure;
+use repl_base::nodes::room::{Data, Survey};
 use repl_base::ui::bar;
 use repl_volume::undo::local;
 use repl_volume::undo::reader::{PointReader, ReadError};
@@ -31,6 +32,12 @@ struct Pair<'a> {
     then: PointReader,
     now: PointReader,
     windows: Vec<Range<u64>>,
+}
+
+impl Pair<'_> {
+    fn bytes_max(&self) -> u64 {
+        self.windows.iter().map(|w| bytes_of(w) as u64).sum()
+    }
 }
 
 pub(super) struct Differences<'a> {
@@ -78,8 +85,7 @@ impl<'a> Differences<'a> {
     }
 
     fn bytes_max(&self) -> u64 {
-        let windows = self.pairs.iter().flat_map(|pair| &pair.windows);
-        windows.map(|blocks| bytes_of(blocks) as u64).sum()
+        self.pairs.iter().map(Pair::bytes_max).sum()
     }
 
     /// Fails unless the rewind file fits. Reads all differences if that is in doubt, or if
@@ -114,6 +120,36 @@ impl<'a> Differences<'a> {
              fewer volumes",
             dir.display()
         ))
+    }
+
+    /// Fails unless the stores of every host have the room for the changes. Reads all differences if
+    /// that is in doubt.
+    pub(super) fn check_hosts(&mut self) -> Result<(), Failure> {
+        let site = self.site;
+        let parts = Vec::from_iter(self.pairs.iter().map(|pair| pair.part));
+        // For each part, the bytes that are written, and those of them that may fill holes.
+        let survey = |amounts: &[(u64, u64)]| {
+            let data = parts.iter().zip(amounts);
+            let data = data.map(|(part, &(bytes, new_bytes))| {
+                (part.name.clone(), Data::Writes { bytes, new_bytes })
+            });
+            Survey::for_data(site.config, site.node, &data.collect())
+        };
+        let most = self.pairs.iter().map(Pair::bytes_max);
+        let mut found = survey(&Vec::from_iter(most.map(|bytes| (bytes, bytes))));
+        if found.refusal().is_some() {
+            let mut exact = vec![(0, 0); parts.len()];
+            self.for_each("checking", |change, fills_hole| {
+                let own = parts.iter().zip(&mut exact);
+                for (_, (bytes, new_bytes)) in own.filter(|(part, _)| part.id.0 == change.slot) {
+                    *bytes += u64::from(change.bytes);
+                    *new_bytes += u64::from(fills_hole) * u64::from(change.bytes);
+                }
+                Ok(())
+            })?;
+            found = survey(&exact);
+        }
+        found.require_room()
     }
 
     /// Calls `each` with every change, and with whether it may fill a hole of the store.

@@ -178,6 +178,11 @@ fn carry_out(
     // New locks make the earlier run's file useless, and that may be the last copy of its point.
     if writes && plan.parts.iter().any(Part::is_partial) {
         Differences::open(site, &plan.parts, None)?.check_space(true)?;
+    } else if writes {
+        // A lack of room must show before the service stops, or a volume is locked.
+        let mut differences = Differences::open(site, &plan.parts, None)?;
+        let has_room = (differences.check_space(false)).and_then(|()| differences.check_hosts());
+        has_room.map_err(|why| steps::leaving(&why, "Nothing was rewound"))?;
     }
     let _warned = signals::warn_of_interrupt(match stops_service {
         true => INTERRUPTED_WITH_SERVICE,

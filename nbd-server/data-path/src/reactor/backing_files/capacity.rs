@@ -23,28 +23,38 @@ fn sums_bytes(sizes: impl Iterator<Item = u64>) -> u64 {
     sums::used(sizes).map(|(_, bytes)| bytes).sum()
 }
 
+/// Says why the checksum file at `path` cannot grow from volumes of the `old` sizes to the `new` ones.
+pub fn checksum_shortage(
+    path: &Path,
+    old: impl Iterator<Item = u64>,
+    new: impl Iterator<Item = u64>,
+) -> Option<String> {
+    // Some file systems reserve nothing, so the present volumes count as reserved.
+    let reserved = space::allocated_bytes(path).max(sums_bytes(old));
+    let needed = sums_bytes(new).saturating_sub(reserved);
+    let (_, free) = space::file_system(path)?;
+    let spare = needed.min(SPARE_BYTES_MAX);
+    (free < needed + spare).then(|| {
+        format!(
+            "{}: the checksums of the larger volumes need {} more and a reserve of {}, but only {} \
+             are free; check the size for a typo, or free some space",
+            path.display(),
+            space::rounded(needed),
+            space::rounded(spare),
+            space::rounded(free),
+        )
+    })
+}
+
 impl BackingFiles {
     /// Refuses volumes whose checksums would fill the disk. Runs before any file is changed.
     pub(super) fn check_space(&self, own: &Volumes, volumes: &Volumes) -> Result<(), DiskError> {
-        let Some(path) = &self.sums else {
-            return Ok(());
-        };
-        // Some file systems reserve nothing, so the present volumes count as reserved.
-        let reserved = space::allocated_bytes(path).max(sums_bytes(own.sizes()));
-        let needed = sums_bytes(volumes.sizes()).saturating_sub(reserved);
-        match space::file_system(path) {
-            Some((_, free)) if free < needed + needed.min(SPARE_BYTES_MAX) => {
-                tracing::error!(
-                    "{}: the checksums of the larger volumes need {} more, but only {} are free; \
-                     check the size for a typo, or free some space",
-                    path.display(),
-                    space::rounded(needed),
-                    space::rounded(free),
-                );
-                Err(DiskError::Os(Errno::ENOSPC as i32))
-            }
-            _ => Ok(()),
-        }
+        let path = self.sums.as_ref();
+        let shortage = path.and_then(|path| checksum_shortage(path, own.sizes(), volumes.sizes()));
+        shortage.map_or(Ok(()), |text| {
+            tracing::error!("{text}");
+            Err(DiskError::Os(Errno::ENOSPC as i32))
+        })
     }
 
     /// Refuses volumes whose zeroes would fill a thin pool. Runs before any file is changed.

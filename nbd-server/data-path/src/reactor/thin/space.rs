@@ -24,36 +24,60 @@ pub struct Demand {
 }
 
 impl Storage {
-    /// Returns the demands of `bytes` that are written to `path` at unknown places.
-    #[must_use]
-    pub fn writing(&self, path: &Path, bytes: u64) -> Vec<Demand> {
+    /// Returns a demand for each thin volume, of the size that `bytes` returns for it.
+    fn demands(&self, path: &Path, bytes: impl Fn(&ThinVolume) -> u64) -> Vec<Demand> {
         let demand = |volume: &ThinVolume| Demand {
             path: path.to_owned(),
             volume: volume.clone(),
-            bytes: bytes.min(volume.bytes.saturating_sub(volume.used_bytes)),
+            bytes: bytes(volume).min(volume.lacking_bytes()),
             is_for_clearing: false,
         };
         self.volumes.iter().map(demand).collect()
     }
 
-    /// Returns the demands of `path` once its first `bytes` are written. `held_bytes` of them have
-    /// their space already, unless the path is a thin volume, which knows that number itself.
+    /// Returns the demands of `bytes` that are written to `path` at unknown places.
     #[must_use]
-    pub fn filling(&self, path: &Path, bytes: u64, held_bytes: u64) -> Vec<Demand> {
-        let held_bytes = match &self.volumes[..] {
-            [volume] if volume.is_direct => volume.used_bytes,
-            _ => held_bytes,
-        };
-        self.writing(path, bytes.saturating_sub(held_bytes))
+    pub fn writing(&self, path: &Path, bytes: u64) -> Vec<Demand> {
+        self.demands(path, |_| bytes)
     }
 
-    /// Like [`Self::filling`], for a store that only has to read as zeroes.
+    /// Like [`Self::writing`], if all but `new_bytes` go to places that were written before.
+    #[must_use]
+    pub fn overwriting(&self, path: &Path, bytes: u64, new_bytes: u64) -> Vec<Demand> {
+        self.demands(path, |v| {
+            bytes.min(new_bytes.saturating_add(v.shared_bytes))
+        })
+    }
+
+    /// Returns the part of the first `bytes` that has no space yet. `held_bytes` of them have it,
+    /// unless the path is a thin volume, which knows that number itself.
+    #[must_use]
+    pub fn unwritten_bytes(&self, bytes: u64, held_bytes: u64) -> u64 {
+        bytes.saturating_sub(match &self.volumes[..] {
+            [volume] if volume.is_direct => volume.used_bytes,
+            _ => held_bytes,
+        })
+    }
+
+    /// Returns the demands of `path` if all of its first `bytes` are written.
+    #[must_use]
+    pub fn filling(&self, path: &Path, bytes: u64, held_bytes: u64) -> Vec<Demand> {
+        self.overwriting(path, bytes, self.unwritten_bytes(bytes, held_bytes))
+    }
+
+    /// Returns the demands of a store that has to read as zeroes from `old_bytes` up to `bytes`.
     ///
     /// # Errors
     /// Returns a message if the zeroes would go to a pool whose free space is unknown.
-    pub fn zeroing(&self, path: &Path, bytes: u64, held_bytes: u64) -> Result<Vec<Demand>, String> {
-        if !self.is_device || self.skips_zeroes {
+    pub fn zeroing(&self, path: &Path, bytes: u64, old_bytes: u64) -> Result<Vec<Demand>, String> {
+        let zero_bytes = bytes.saturating_sub(old_bytes);
+        if !self.is_device {
             return Ok(Vec::new());
+        } else if self.skips_zeroes {
+            // Only old data is overwritten. A discard removes it from a whole store first.
+            let mut demands = self.overwriting(path, zero_bytes, 0);
+            demands.retain(|demand| old_bytes == 0 && !demand.volume.pool.takes_discards);
+            return Ok(demands);
         }
         if let Some(why) = &self.unknown {
             return Err(format!(
@@ -62,7 +86,8 @@ impl Storage {
                 path.display()
             ));
         }
-        let mut demands = self.filling(path, bytes, held_bytes);
+        let new_bytes = self.unwritten_bytes(bytes, old_bytes);
+        let mut demands = self.overwriting(path, zero_bytes, new_bytes);
         for demand in &mut demands {
             demand.is_for_clearing = !demand.volume.pool.clears_chunks;
         }
@@ -88,6 +113,7 @@ pub struct Shortage {
     paths: Vec<PathBuf>,
     needed_bytes: u64,
     is_for_clearing: bool,
+    has_snapshot: bool,
 }
 
 /// Returns the pools that cannot meet these demands.
@@ -97,8 +123,9 @@ pub fn shortages(demands: &[Demand]) -> Vec<Shortage> {
     for demand in demands {
         let volume = &demand.volume;
         // The files on one volume cannot take more than that volume lacks.
-        let unused_bytes = volume.bytes.saturating_sub(volume.used_bytes);
-        let left = unused.entry(&volume.device).or_insert(unused_bytes);
+        let left = unused
+            .entry(&volume.device)
+            .or_insert(volume.lacking_bytes());
         let bytes = demand.bytes.min(*left);
         if bytes == 0 {
             continue;
@@ -109,7 +136,9 @@ pub fn shortages(demands: &[Demand]) -> Vec<Shortage> {
             paths: Vec::new(),
             needed_bytes: 0,
             is_for_clearing: false,
+            has_snapshot: false,
         });
+        shortage.has_snapshot |= volume.shared_bytes > 0;
         shortage.needed_bytes += bytes;
         shortage.is_for_clearing |= demand.is_for_clearing;
         if !shortage.paths.contains(&demand.path) {
@@ -121,6 +150,12 @@ pub fn shortages(demands: &[Demand]) -> Vec<Shortage> {
 }
 
 impl Shortage {
+    /// Returns the name that the pool's own tools use.
+    #[must_use]
+    pub fn pool_name(&self) -> &str {
+        &self.pool.name
+    }
+
     fn spare_bytes(&self) -> u64 {
         (self.needed_bytes / 10).min(SPARE_BYTES_MAX)
     }
@@ -137,9 +172,13 @@ impl Shortage {
             true => format!("run lvextend --size +{missing_mib}M {name}"),
             false => format!("give the pool {missing_mib} MiB more"),
         };
+        let snapshot = match self.has_snapshot {
+            true => ". That includes the chunks that a snapshot may share, until it is removed",
+            false => "",
+        };
         format!(
-            "the thin pool {name} has {} free, but {} {verb} {} and a reserve of {}. A full pool \
-             fails the writes to all its volumes: {remedy}",
+            "the thin pool {name} has {} free, but {} {verb} {} and a reserve of {}{snapshot}. A \
+             full pool fails the writes to all its volumes: {remedy}",
             rounded(self.pool.free_bytes),
             paths.join(", "),
             rounded(self.needed_bytes),

@@ -10,6 +10,8 @@ struct Machine {
     sys: tempfile::TempDir,
     /// The type, table and status of each mapped device, by name.
     mapped: BTreeMap<String, [String; 3]>,
+    /// The answer of the pool's metadata.
+    shared_chunks: Option<u64>,
 }
 
 impl Machine {
@@ -18,7 +20,9 @@ impl Machine {
         let mut machine = Self {
             sys: tempfile::tempdir().unwrap(),
             mapped: BTreeMap::new(),
+            shared_chunks: Some(0),
         };
+        machine.add("253:0", &[], &[]);
         machine.add("sda", &[], &[]);
         let table = format!("253:0 253:1 128 0 {features}");
         let status = "2 12/1024 1600/4800 - rw discard_passdown queue_if_no_space - 256";
@@ -80,7 +84,12 @@ impl Machine {
             }])
         };
         let sys = self.sys.path();
-        Host { sys, ask: &ask }.examine(name, is_device)
+        let host = Host {
+            sys,
+            ask: &ask,
+            shared_chunks: &|_, _| self.shared_chunks,
+        };
+        host.examine(name, is_device)
     }
 }
 
@@ -94,9 +103,11 @@ fn a_thin_volume_has_the_name_and_the_free_space_of_its_pool() {
             is_lvm: true,
             free_bytes: 200 * MIB,
             clears_chunks: true,
+            takes_discards: true,
         },
         bytes: 1024 * MIB,
         used_bytes: 64 * MIB,
+        shared_bytes: 0,
         is_direct: true,
     };
     assert_eq!((found.volumes, found.unknown), (vec![volume], None));
@@ -194,6 +205,24 @@ fn zeroes_need_space_only_if_they_are_written() {
              chunks. To keep it thin instead, run lvchange --zero y my-vg/pool"
         ]
     );
+}
+
+#[test]
+fn zeroes_over_the_chunks_of_a_snapshot_need_space_unless_a_discard_removes_those() {
+    let demand_mib = |features, shared_chunks, old_mib: u64| {
+        let mut machine = Machine::new(features);
+        machine.shared_chunks = shared_chunks;
+        let found = machine.examine("data", true);
+        let demands = found.zeroing(Path::new("/dev/x"), 80 * MIB, old_mib * MIB);
+        demands.unwrap().iter().map(|d| d.bytes / MIB).sum::<u64>()
+    };
+    let (raw, ten_mib) = ("1 skip_block_zeroing", Some(160));
+    assert_eq!(demand_mib(raw, Some(0), 0), 16);
+    assert_eq!(demand_mib(raw, ten_mib, 0), 26);
+    assert_eq!(demand_mib(raw, None, 0), 80, "unknown chunks are shared");
+    assert_eq!(demand_mib(raw, None, 64), 16, "growth leaves the old part");
+    assert_eq!(demand_mib("0", ten_mib, 0), 0);
+    assert_eq!(demand_mib("1 ignore_discard", ten_mib, 0), 10);
 }
 
 #[test]

@@ -50,6 +50,7 @@ fn equal(names: &str) -> Scene {
     );
     facts.set(&NOT_ENABLED, Ok(Vec::new()));
     facts.set(&OFFER, Ok(Vec::new()));
+    facts.set(&ROOM, Ok(Vec::new()));
     facts.set(&FOOTPRINT, Ok(Default::default()));
     facts.set(&SHARES, Ok(["/spool/calls".to_owned()].into()));
     facts.set(
@@ -68,6 +69,35 @@ fn equal(names: &str) -> Scene {
         .get_or_insert_default()
         .phase = Some(Phase::Running);
     scene
+}
+
+#[test]
+fn stores_that_can_outgrow_their_disk_are_a_notice_and_an_older_host_is_not_compared() {
+    use crate::admin::room::Outgrown;
+    use crate::admin::verdict::rules::{Host, compare};
+
+    let config = crate::config::testing::Site::new("a").config;
+    let about_room = |facts: &Facts| {
+        let node = &config.nodes[0];
+        let mut found = compare(&config, &[Host { node, facts }], None);
+        found.retain(|cause| cause.text.contains("stores"));
+        assert!(
+            found
+                .iter()
+                .all(|cause| cause.harm == super::super::harm::Harm::Unknown)
+        );
+        Vec::from_iter(found.into_iter().map(|cause| cause.code))
+    };
+    let mut facts = Facts::default();
+    assert_eq!(about_room(&facts), ["not-compared"]);
+    facts.set(&ROOM, Ok(Vec::new()));
+    assert_eq!(about_room(&facts), [""; 0]);
+    let both = [
+        Outgrown::FileSystem("/db.img".into()),
+        Outgrown::Pool("vg/pool".into()),
+    ];
+    facts.set(&ROOM, Ok(both.into()));
+    assert_eq!(about_room(&facts), ["little-space", "thin-pool"]);
 }
 
 fn edit<T: Serialize + DeserializeOwned, R>(

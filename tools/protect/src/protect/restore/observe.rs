@@ -5,12 +5,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use nbd_server::admin::client::report_of;
-use nbd_server::config::size;
 use nbd_server::internal::admin::placement::Orders;
 use nbd_server::pacemaker;
 use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::nodes::queries;
+use repl_base::nodes::room::{Data, Survey};
 use repl_base::system::paths::below;
 use repl_base::system::{programs, systemd};
 use repl_base::ui::when::Clock;
@@ -245,29 +245,24 @@ fn device(path: &Path) -> Option<u64> {
         .find_map(|dir| Some(dir.metadata().ok()?.dev()))
 }
 
-/// Measures the room for the download, and for the growth of sparse and thin stores.
+/// Measures the room for the download, and for the growth of the stores on all hosts.
 fn shortages(job: &Job<'_>, work: &Work) -> Vec<String> {
-    let (mut shortages, mut growth_bytes, mut copies) = (Vec::new(), 0, Vec::new());
+    let (mut growth_bytes, mut data) = (0, BTreeMap::new());
     for volume in work.source.volumes() {
         let Some(own) = job.config.volumes.iter().find(|v| v.name == volume.name) else {
             continue;
         };
-        let (store, used_bytes) = (job.node.store_path(own), volume.contents.used_bytes);
-        copies.push((store.clone(), used_bytes));
+        let (store, bytes) = (job.node.store_path(own), volume.contents.used_bytes);
+        data.insert(own.name.clone(), Data::Contents { bytes });
         let file = store.metadata().ok().filter(|file| file.is_file());
-        let bytes = file.map_or(0, |file| used_bytes.saturating_sub(file.blocks() * 512));
         if device(&store) == device(&work.download) {
-            growth_bytes += bytes;
-        } else if repl_check::free_bytes(&store).is_some_and(|free| free < bytes) {
-            let (store, growth) = (store.display(), size::text(bytes));
-            shortages.push(format!(
-                "{store} must grow by {growth}: free some space there"
-            ));
+            growth_bytes += file.map_or(0, |file| bytes.saturating_sub(file.blocks() * 512));
         }
     }
     let remedy = "free some space or inodes, or name another disk with --scratch";
     let room = work.source.check_room(&work.download, growth_bytes, remedy);
-    shortages.extend(room.err().map(|why| why.to_string()));
-    shortages.extend(repl_volume::create::pools::refuse_contents(copies).err());
+    let mut shortages = Vec::from_iter(room.err().map(|why| why.to_string()));
+    let hosts = Survey::for_data(job.config, job.node, &data);
+    shortages.extend(hosts.require_room().err().map(|why| why.line()));
     shortages
 }
