@@ -102,7 +102,8 @@ pub const TABLE: &[Row] = &[
         reload: "Applies it. The key itself chooses when writes wait or fail, or old data goes",
         start: "Applies it",
         keys: &[
-            "volume.read_only", "policy.on_no_quorum", "policy.ack", "policy.disk_timeout_ms",
+            "volume.read_only", "volume.multi_writer", "policy.on_no_quorum", "policy.ack",
+            "policy.disk_timeout_ms",
             "policy.drop_after_ms", "policy.disconnect_clients_after_ms",
             "policy.resync_without_room", "fencing.handler", "fencing.timeout_ms", "backup.keep",
             "backup.keep_months",
