@@ -72,7 +72,7 @@ fn assert_stored(mut scene: Scene, primary: usize, mark: &str) {
 
 /// Reads a node's volumes at a mark, unless the node lacks that point or is just changing it.
 fn at_mark(config: &Config, node: usize, mark: &str) -> Option<Vec<Vec<u8>>> {
-    let mut files = Files::open(config, &config.nodes[node]).ok()?;
+    let mut files = Files::open(&config.nodes[node]).ok()?;
     let points = Catalogue::load(&mut files).ok()?.points;
     let point = (points.iter()).find(|p| p.bookmark.is_some_and(|name| name.as_str() == mark))?;
     let read = |(id, volume): (u16, &nbd_server::config::Volume)| {
