@@ -296,6 +296,13 @@ impl<M: Memory> Disk<M> {
         }
     }
 
+    /// Resets the count of old blocks that were not saved, if it is at most `blocks`.
+    pub(crate) fn excuse_unsaved_blocks(&mut self, blocks: u64) {
+        if self.undo.lost_blocks <= blocks {
+            self.undo.lost_blocks = 0;
+        }
+    }
+
     pub(crate) fn undo_view(&self, now: Time) -> UndoView {
         let Some(file) = self.undo.file else {
             return self.undo.fault.map_or(UndoView::Off, UndoView::Failed);

@@ -114,7 +114,8 @@ pub struct RingsView {
     pub lacks_room: bool,
     /// An unexplained jump of this node's clock, forwards if positive. No point expires meanwhile.
     pub clock_jump_ms: Option<i64>,
-    /// The old blocks that were recorded as lost since the start of the process.
+    /// The old blocks that were recorded as lost since the start of the process. A verification
+    /// resets the count once the blocks that no node had are gone, if there were no others.
     pub lost_blocks: u64,
 }
 

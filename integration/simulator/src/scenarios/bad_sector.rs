@@ -89,12 +89,17 @@ fn undo_saves_all_old_blocks_but_that_of_the_sector() {
         },
     );
     c.nodes[A].disks.stores[0].make_unreadable(BAD);
+    assert_eq!(run_verification(&mut c, A, REPAIR).lost, 1);
     c.must_write(A, 0, 0, 40);
     c.run_for(2 * WRITE_BACK);
-    let UndoView::Saving(saving) = c.nodes[A].undo_view() else {
-        panic!("the node saves no old blocks");
+    let unsaved = |c: &Cluster| match c.nodes[A].undo_view() {
+        UndoView::Saving(saving) => saving.lost_blocks,
+        other => panic!("{other:?}"),
     };
-    assert_eq!(saving.lost_blocks, 1);
+    assert_eq!(unsaved(&c), 1);
+    // The loss was known, so its notice ends with its alarm.
+    assert!(run_verification(&mut c, A, REPAIR).is_clean());
+    assert_eq!(unsaved(&c), 0);
 }
 
 #[test]

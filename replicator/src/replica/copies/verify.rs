@@ -113,6 +113,8 @@ pub(crate) struct Verifier {
     last: Option<(NodeId, Verified)>,
     last_damaged: NodeSet,
     last_lost: Option<Arc<[LostRun]>>,
+    /// The highest count of lost blocks since a verification last found this node intact.
+    most_lost: u32,
 }
 
 impl Verifier {
@@ -229,8 +231,12 @@ impl Verifier {
             self.last_damaged.insert(me);
         }
         let is_compared = result.finished && !has(result.missed, me);
+        self.most_lost = self.most_lost.max(result.lost);
         if is_compared && result.left == 0 {
             cx.repairs.forget_losses();
+            // The lost blocks were overwritten. That undo could not save them is no further fault.
+            let overwritten = std::mem::take(&mut self.most_lost);
+            cx.disk.excuse_unsaved_blocks(overwritten.into());
         }
         self.last_lost = (by == me).then(|| std::mem::take(&mut self.findings.lost).into());
     }
