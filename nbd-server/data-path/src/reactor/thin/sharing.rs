@@ -5,7 +5,6 @@
 //! `dm-btree-internal.h`.
 
 use std::fs::OpenOptions;
-use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
@@ -22,10 +21,7 @@ const NODES_MAX: usize = 1024;
 /// A pool in use commits once a second, so a second attempt rarely fails too.
 const ATTEMPTS: usize = 3;
 
-/// Aligned for `O_DIRECT`. The page cache would keep an old copy of the metadata.
-#[derive(PartialEq, Eq)]
-#[repr(align(4096))]
-struct Block([u8; BLOCK_BYTES]);
+type Block = Vec<u8>;
 
 /// The start of `struct thin_disk_superblock`.
 #[derive(FromBytes)]
@@ -66,22 +62,25 @@ struct Details {
 /// Returns the most chunks that the volume with the number `id` shares. Returns `None` if the
 /// metadata on `device` cannot be read.
 pub(super) fn shared_chunks_max(device: &Path, id: u64) -> Option<u64> {
+    // The page cache would keep an old copy of the metadata.
     let mut options = OpenOptions::new();
     let file = options.read(true).custom_flags(libc::O_DIRECT).open(device);
     let file = file.ok()?;
     let read = |number: u64| {
-        let mut block = Block([0; BLOCK_BYTES]);
-        let offset = number.checked_mul(BLOCK_BYTES as u64);
-        file.read_exact_at(&mut block.0, offset.ok_or(io::ErrorKind::InvalidData)?)?;
-        io::Result::Ok(block)
+        let mut memory = vec![0; 2 * BLOCK_BYTES];
+        let aligned = memory.as_ptr().align_offset(BLOCK_BYTES);
+        let block = &mut memory[aligned..][..BLOCK_BYTES];
+        let offset = number.checked_mul(BLOCK_BYTES as u64)?;
+        file.read_exact_at(block, offset).ok()?;
+        Some(block.to_vec())
     };
-    (0..ATTEMPTS).find_map(|_| of_last_commit(|number| read(number).ok(), id))
+    (0..ATTEMPTS).find_map(|_| of_last_commit(read, id))
 }
 
 /// Each chunk that the volumes have beyond the allocated ones is a further use of a shared chunk.
 fn of_last_commit(read: impl Fn(u64) -> Option<Block>, id: u64) -> Option<u64> {
     let first = read(0)?;
-    let (superblock, _) = Superblock::read_from_prefix(&first.0).ok()?;
+    let (superblock, _) = Superblock::read_from_prefix(&first).ok()?;
     if superblock.magic != MAGIC || !VERSIONS.contains(&superblock.version.get()) {
         return None;
     }
@@ -90,7 +89,7 @@ fn of_last_commit(read: impl Fn(u64) -> Option<Block>, id: u64) -> Option<u64> {
     for _ in 0..NODES_MAX {
         let Some(number) = numbers.pop() else { break };
         let block = read(number)?;
-        let (header, body) = NodeHeader::read_from_prefix(&block.0).ok()?;
+        let (header, body) = NodeHeader::read_from_prefix(&block).ok()?;
         let is_leaf = header.flags.get() & LEAF_FLAG != 0;
         let value_bytes = if is_leaf { size_of::<Details>() } else { 8 };
         if header.number != number || header.value_bytes.get() as usize != value_bytes {
@@ -127,9 +126,9 @@ mod tests {
     use super::*;
 
     fn block(fields: &[(usize, u64)]) -> Block {
-        let mut block = Block([0; BLOCK_BYTES]);
+        let mut block = vec![0; BLOCK_BYTES];
         for (at, value) in fields {
-            block.0[*at..][..8].copy_from_slice(&value.to_le_bytes());
+            block[*at..][..8].copy_from_slice(&value.to_le_bytes());
         }
         block
     }
@@ -181,7 +180,7 @@ mod tests {
             let damaged = |number| {
                 let mut block = pool(200, number)?;
                 if number == place {
-                    block.0[at] = byte;
+                    block[at] = byte;
                 }
                 Some(block)
             };
