@@ -24,7 +24,6 @@ keeps_call() {
 }
 runs_no_old_program() { on "$1" "! grep '/repl.* (deleted)' <(ls -l /proc/[0-9]*/exe 2> /dev/null)" >> "$T/commands.log"; }
 is_before_0_4() { [[ $commit == @(1c358ee0|31148070) ]]; }
-is_0_6() { [ "$commit" = 530c67b7 ]; }
 
 # The old and the new host judge the cluster, and give each other a changed config.
 adjust_each_other() {
@@ -45,7 +44,7 @@ follow_check() {
     settle_site
     take_step "running repld"
     settle_site
-    ! is_0_6 || adjust_each_other
+    is_before_0_4 || adjust_each_other
     install_product pbx-a
     list_steps pbx-a
     lacks_step "runs an older version"
@@ -81,7 +80,7 @@ keeps_call update follow_check
 for n in pbx-a pbx-b pbx-w; do wait_for 5 "$n runs only the new programs" runs_no_old_program $n; done
 ! is_before_0_4 || run pbx-a "grep 'need feature level 7' <(replctl files carry --yes 2>&1)"
 list_steps pbx-a
-if is_0_6; then lacks_step "feature level"; else keeps_call feature-level take_step "feature level"; fi
+if (($(released_level) == $(current_level))); then lacks_step "feature level"; else keeps_call feature-level take_step "feature level"; fi
 ! is_before_0_4 || run pbx-a "replctl protect --yes && ! grep carry /etc/replicator/pbx.toml && grep /etc/odbc.ini <(replctl files carry --dry-run)"
 run pbx-a "asterisk -rx 'pjsip show endpoints' | grep replicator-probe"
 # The units were started by the old version, and the new one must be able to silence them.
