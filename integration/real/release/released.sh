@@ -213,7 +213,6 @@ say "a new node has taken over from it"
 list_steps pbx-b
 ((old_level == level_now)) || take_step "feature level"
 has_no_steps pbx-b
-take_lease | grep -q '"export":"db@' || die "no write lease after the upgrade"
 ask '{"verb":"restart","reservation_ms":120000,"force":true}' | grep -q '"done"' || die "no restart after the upgrade"
 wait_for 120 "pbx-b has restarted in place" has_restarted
 goes_on "pbx-b has restarted in place"
@@ -234,6 +233,8 @@ by new start pbx-c
 has_everything pbx-c
 say "the resource is upgraded, and admits only nodes with its feature level"
 end_load
+wait_for 30 "the writer is gone" no_clients pbx-b
+take_lease | grep -q '"export":"db@' || die "no write lease after the upgrade"
 
 printf '\n[undo]\nsize = "64MiB"\n' >> "$config"
 ctl pbx-b adjust || die "adjust"
