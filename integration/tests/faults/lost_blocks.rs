@@ -105,7 +105,7 @@ fn contents(mark: &str) -> Vec<u8> {
     bytes
 }
 
-fn lost_blocks_are_named_and_zeroed(mkfs: &str, bytes: u64, directory_text: &str) {
+fn lost_blocks_are_named_and_zeroed(mkfs: &str, directory_text: &str) {
     let lacks_mkfs = Command::new(mkfs).arg("-V").output().is_err();
     if let Some(reason) = Disk::missing().or(lacks_mkfs.then(|| format!("needs {mkfs}"))) {
         return report_skip(&reason);
@@ -113,7 +113,7 @@ fn lost_blocks_are_named_and_zeroed(mkfs: &str, bytes: u64, directory_text: &str
     // The records of the attached devices stay in this test's mount namespace.
     run(Command::new("mount").args(["-t", "tmpfs", "run", "/run"]));
     let scene = Scene::serving(Spec {
-        volumes: vec![("db".into(), bytes)],
+        volumes: vec![("db".into(), 32 * MIB)],
         ..roomy()
     });
     let dir = scene.cluster.dir().to_owned();
@@ -125,7 +125,10 @@ fn lost_blocks_are_named_and_zeroed(mkfs: &str, bytes: u64, directory_text: &str
     };
     fs::create_dir(&point).unwrap();
     site.attach();
-    run(Command::new(mkfs).args(["-q", &site.device]));
+    // Without the variables of its own tests, mkfs.xfs refuses less than 300 MB.
+    let as_in_tests = ["TEST_DIR", "TEST_DEV", "QA_CHECK_FS"].map(|name| (name, "1"));
+    let mut mkfs = Command::new(mkfs);
+    run(mkfs.envs(as_in_tests).args(["-q", &site.device]));
     site.mount();
     let calls = point.join("calls");
     fs::create_dir(&calls).unwrap();
@@ -180,9 +183,9 @@ fn lost_blocks_are_named_and_zeroed(mkfs: &str, bytes: u64, directory_text: &str
 }
 
 pub(crate) fn lost_blocks_of_ext4_are_named_and_zeroed() {
-    lost_blocks_are_named_and_zeroed("mkfs.ext4", 32 * MIB, "/mnt/calls\n");
+    lost_blocks_are_named_and_zeroed("mkfs.ext4", "/mnt/calls\n");
 }
 
 pub(crate) fn lost_blocks_of_xfs_are_named_and_zeroed() {
-    lost_blocks_are_named_and_zeroed("mkfs.xfs", 300 * MIB, "metadata");
+    lost_blocks_are_named_and_zeroed("mkfs.xfs", "metadata");
 }
