@@ -124,7 +124,7 @@ mod tests {
     fn a_subshell_belongs_to_its_shell_and_a_name_stays_text() {
         use std::io::{BufRead, BufReader};
         use std::process::{Command, Stdio};
-        let script = r"printf 'a[2JÃ¤' > /proc/$$/comm; (echo $BASHPID; read -r _); true";
+        let script = r"printf 'a\033[2J' > /proc/$$/comm; (echo $BASHPID; read -r _); true";
         let mut shell = Command::new("bash");
         let shell = shell.args(["-c", script]).stdin(Stdio::piped());
         let mut shell = shell.stdout(Stdio::piped()).spawn().unwrap();
