@@ -59,6 +59,9 @@ impl<B: Buffer> Read<B> {
 pub(super) struct Rereads<B> {
     /// The first attempts in flight, by the slots of their tickets.
     started: Vec<Option<Read<B>>>,
+    started_count: usize,
+    /// The read that has been the only one of `started` since its start, if there is one.
+    lone: Option<Ticket>,
     /// The reads whose first attempt has failed. The front one is isolated.
     failed: VecDeque<Read<B>>,
     /// Whether the repetition of the isolated read is in flight.
@@ -71,6 +74,8 @@ impl<B: Buffer> Rereads<B> {
     pub(super) fn new() -> Self {
         Self {
             started: Vec::with_capacity(ROOM),
+            started_count: 0,
+            lone: None,
             failed: VecDeque::new(),
             is_repeating: false,
             held: Vec::new(),
@@ -112,20 +117,29 @@ impl<B: Buffer> Rereads<B> {
             self.started.resize_with(slot + 1, || None);
         }
         out.push_back(read.output());
+        self.lone = (self.started_count == 0).then_some(read.ticket);
+        self.started_count += 1;
         self.started[slot] = Some(read);
     }
 
     #[inline]
     fn take_started(&mut self, ticket: Ticket) -> Option<Read<B>> {
-        self.started.get_mut(slot(ticket))?.take()
+        let read = self.started.get_mut(slot(ticket))?.take()?;
+        self.started_count -= 1;
+        Some(read)
     }
 
-    /// Handles an operation's error. Returns `true` if it was the first attempt of a read, which
-    /// will then complete again.
+    /// Handles an operation's error. Returns `true` if it is a read that will be repeated.
     pub(super) fn on_error(&mut self, ticket: Ticket, out: &mut VecDeque<Output<B>>) -> bool {
         let Some(read) = self.take_started(ticket) else {
             return false;
         };
+        // A lone read cannot have been merged. A store's block still gets a second attempt, because
+        // a passing error would make it a bad block.
+        let is_store_block = matches!(read.file, File::Store(_)) && read.buffer.blocks() == 1;
+        if self.lone == Some(ticket) && !is_store_block {
+            return false;
+        }
         self.failed.push_back(read);
         self.repeat_if_isolated(out);
         true
