@@ -108,7 +108,12 @@ pub(crate) fn growth_names_each_host_that_is_too_small_or_silent() {
         "\n[journal]",
         "\n[[volume]]\nname = \"more\"\nsize = \"8GiB\"\n[journal]",
     );
-    for line in ["add-volume more", "adjust --dry-run", "adjust"] {
+    for line in [
+        "add-volume more",
+        "adjust --dry-run",
+        "adjust",
+        "adjust --all",
+    ] {
         let text = run(&scene, A, line, exit::FAILED);
         assert_names_only_c(&text, "no space on pbx-c: ");
         assert!(!scene.cluster.store(A, "more").exists(), "{line}");
