@@ -261,26 +261,12 @@ fn no_reload_cuts_the_primary_off_unless_that_is_forced() {
     expect_refusal(&scene, "replctl drop pbx-b");
     scene.await_writes(&load, 50);
 
-    // `adjust --all` moves the peers after this host's preview.
+    // With `--all`, the peers listen at their new addresses only after this host's preview.
     drop(silent);
-    let copy = dir.join("copy.toml");
-    write_config(&scene, &good);
-    fs::write(&copy, good.replace(&b, &x).replace(&c, &y)).expect("written");
-    for (hosts, code) in [
-        ("pbx-a", exit::NO_QUORUM),
-        ("pbx-a,pbx-b,pbx-c", exit::DONE),
-    ] {
-        let mut preview = std::process::Command::new(&scene.cluster.programs().replctl);
-        preview
-            .env("REPLICATOR_ADJUST_HOSTS", hosts)
-            .arg("--config")
-            .arg(&copy);
-        let output = preview
-            .args(["--node", "pbx-a", "adjust", "--dry-run"])
-            .output();
-        let output = output.expect("it runs");
-        assert_eq!(output.status.code(), Some(code), "{output:?}");
-    }
+    write_config(&scene, &good.replace(&b, &x).replace(&c, &y));
+    let (code, text) = ctl(&scene, &["adjust", "--all", "--yes"]);
+    assert_eq!(code, exit::DONE, "{text}");
+    assert_eq!(ctl(&scene, &["adjust"]).1, "nothing has changed\n");
 
     // One host lacks the new secret.
     for node in [0, 1] {
