@@ -508,8 +508,8 @@ fn a_repair_retries_a_peer_that_is_in_resync() {
         assert!(c.run_until(20 * SECOND, is_resyncing));
         c.run_for(turn * 10 * MS);
         if slow {
-            // The link's rare tenfold delay must stay below the connection's time-out.
-            c.net.slow.insert((B, A), 1000);
+            // The link's rare twentyfold delay must stay below the connection's time-out.
+            c.net.slow.insert((B, A), 250);
         }
         let read = read_outcome(&mut c, A, 3, 1);
         assert_eq!(read, Some(Outcome::Done), "turn {turn}, slow {slow}");
