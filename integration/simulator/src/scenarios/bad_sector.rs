@@ -54,6 +54,8 @@ fn the_target_of_a_resync_lacks_only_the_block_of_the_sector() {
         let write = c.write(A, 0, 400, 1);
         assert_eq!(c.outcome(write, 30 * SECOND), Some(Outcome::Done));
         c.until_follows(A, C);
+        // The resync does not wait for the end of the search for a copy.
+        c.run_for(7 * SECOND);
         assert_eq!(c.nodes[A].view.integrity.lost_blocks, 1);
         c.must_demote(A);
         c.must_promote(C);
