@@ -7,7 +7,7 @@ use crate::disk::Disk;
 use crate::env::Env;
 use crate::io::DropReason;
 use crate::journal::batch::{self, Header, Kind};
-use crate::journal::log::LARGE_BLOCKS;
+use crate::journal::log::{LARGE_BLOCKS, epoch_of};
 use crate::memory::{Buffer, Memory};
 use crate::replica::common::append::{AppendGate, records_are_valid};
 use crate::replica::common::configs::Configs;
@@ -168,11 +168,15 @@ impl<B: Buffer> Follower<B> {
         }
         if header.prev_id() != tail.id {
             // If the log has the batch's predecessor, the records after it are from an older epoch.
-            let prev = disk.log().tail_with(header.prev_id().seq);
-            if (prev.id, prev.checksum) != (header.prev_id(), header.prev_checksum) {
+            let (log, prev) = (disk.log(), disk.log().tail_with(header.prev_id().seq));
+            let has_prev = (prev.id, prev.checksum) == (header.prev_id(), header.prev_checksum);
+            // Only the epoch history shows the records before the log's entries.
+            let replaces_applied = header.first <= log.start().id.seq
+                && epoch_of(log.epochs(), header.first).is_some_and(|own| own != header.epoch);
+            if !has_prev && !replaces_applied {
                 return Ok(Offered::Disconnected);
             }
-            gate.truncate(env, disk, prev.id.seq)?;
+            gate.truncate(env, disk, header.prev_id().seq)?;
             return Ok(Offered::Wait);
         }
         if header.prev_checksum != tail.checksum {

@@ -145,7 +145,8 @@ impl Ballot {
             });
         }
         if keep < cx.disk.log().tail().id.seq {
-            if cx.disk.log().tail_with(keep).id.seq != keep {
+            // Below the committed floor, the truncation reports the conflict.
+            if keep >= cx.disk.committed() && cx.disk.log().tail_with(keep).id.seq != keep {
                 let text = "the peer with the newest data has a journal that does not match this \
                             node's";
                 return Err(AdminError::Failed(text.into()));
