@@ -64,7 +64,8 @@ impl Site {
         // The hold moves all writes to the stores.
         self.expect(&["suspend-io"], exit::DONE, &[]);
         self.expect(&["resume-io"], exit::DONE, &[]);
-        let mut store = BufReader::new(File::open(self.scene.cluster.store(0, "db")).unwrap());
+        let mut store =
+            BufReader::new(File::open(self.scene.cluster.store(0, "db")).expect("the store opens"));
         let (mut block, mut offset) = ([0; BLOCK_BYTES], 0);
         while store.read_exact(&mut block).is_ok() {
             let has_mark = || match is_name {
@@ -74,9 +75,12 @@ impl Site {
             if block != [0; BLOCK_BYTES] && has_mark() {
                 for node in nodes.clone() {
                     let path = self.scene.cluster.store(node, "db");
-                    let file = File::options().write(true).open(path).unwrap();
-                    file.write_all_at(b"rot", offset + 100).unwrap();
-                    file.sync_all().unwrap();
+                    let file = File::options()
+                        .write(true)
+                        .open(path)
+                        .expect("the store opens");
+                    file.write_all_at(b"rot", offset + 100).expect("written");
+                    file.sync_all().expect("synced");
                 }
             }
             offset += BLOCK_BYTES as u64;
@@ -123,7 +127,7 @@ fn lost_blocks_are_named_and_zeroed(mkfs: &str, directory_text: &str) {
         device,
         point: point.clone(),
     };
-    fs::create_dir(&point).unwrap();
+    fs::create_dir(&point).expect("created");
     site.attach();
     // Without the variables of its own tests, mkfs.xfs refuses less than 300 MB.
     let as_in_tests = ["TEST_DIR", "TEST_DEV", "QA_CHECK_FS"].map(|name| (name, "1"));
@@ -131,13 +135,13 @@ fn lost_blocks_are_named_and_zeroed(mkfs: &str, directory_text: &str) {
     run(mkfs.envs(as_in_tests).args(["-q", &site.device]));
     site.mount();
     let calls = point.join("calls");
-    fs::create_dir(&calls).unwrap();
+    fs::create_dir(&calls).expect("created");
     let (deleted, damaged) = (point.join("deleted"), point.join("odd\nname.wav"));
-    fs::write(&deleted, contents("first mark")).unwrap();
-    fs::write(&damaged, contents("second mark")).unwrap();
+    fs::write(&deleted, contents("first mark")).expect("written");
+    fs::write(&damaged, contents("second mark")).expect("written");
     // XFS keeps a short directory in its inode.
     for number in 0..30 {
-        fs::write(calls.join(format!("recording-{number}")), contents("")).unwrap();
+        fs::write(calls.join(format!("recording-{number}")), contents("")).expect("written");
     }
     site.remount();
     let name = |path: &Path| path.display().to_string().replace('\n', r"\u000a");
@@ -151,7 +155,7 @@ fn lost_blocks_are_named_and_zeroed(mkfs: &str, directory_text: &str) {
     let named = format!("the file {}\n", name(&deleted));
     site.expect(&["verify"], exit::FAILED, &[&named, "--zero-lost"]);
     site.expect(&zero, exit::USAGE, &["nothing was changed"]);
-    fs::remove_file(&deleted).unwrap();
+    fs::remove_file(&deleted).expect("removed");
     site.expect(&["verify", "--repair"], exit::FAILED, &[": free space\n"]);
     site.expect(&zero, exit::DONE, &["zeroed 1 lost block"]);
     site.await_ok();
@@ -166,9 +170,9 @@ fn lost_blocks_are_named_and_zeroed(mkfs: &str, directory_text: &str) {
     site.await_ok();
     site.remount();
     let mut rest = contents("");
-    assert_eq!(fs::read(calls.join("recording-0")).unwrap(), rest);
+    assert_eq!(fs::read(calls.join("recording-0")).expect("readable"), rest);
     rest[BLOCK_BYTES..2 * BLOCK_BYTES].fill(0);
-    assert_eq!(fs::read(&damaged).unwrap(), rest);
+    assert_eq!(fs::read(&damaged).expect("readable"), rest);
 
     site.remount();
     site.lose("recording-29", true);
