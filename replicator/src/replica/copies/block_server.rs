@@ -28,7 +28,7 @@ use crate::replica::common::store_reads::{BlockBuffer, Reader, StoreReads};
 use crate::replica::common::unapplied;
 use crate::store::block_set::BlockSet;
 use crate::store::extents::Source;
-use crate::store::sums::{BlockSum, GROUP_BLOCKS, PAGE_GROUPS};
+use crate::store::sums::{BlockSum, GROUP_BLOCKS, PAGE_BLOCKS, PAGE_GROUPS};
 use crate::types::*;
 use crate::wire::frame::{
     ASKED_BLOCKS_MAX, ASKED_GROUPS_MAX, Blocks, Changed, Compare, Compared, Frame,
@@ -301,12 +301,13 @@ impl<B: Buffer> Pending<B> {
     ) -> Option<Answer<B>> {
         let (volume, blocks) = (self.query.volume, self.query.blocks.clone());
         let is_reading = matches!(&self.answer, Some(Answer { contents: None, .. }));
+        if let Kind::Changes(since) = self.query.kind {
+            // `send` looks up the changes.
+            let has_pages = load_changed_pages(cx, volume, blocks, since);
+            return has_pages.then(|| Answer::empty(Seq(0), Seq(0)));
+        }
         if is_reading || !cx.disk.load_sums(cx.env, volume, blocks.clone()) {
             return None;
-        }
-        // `send` looks up the changes.
-        if matches!(self.query.kind, Kind::Changes(_)) {
-            return Some(Answer::empty(Seq(0), Seq(0)));
         }
         let peer = cx.peers.on(self.conn);
         let end = peer.map_or(cx.disk.log().next_number(), |p| {
@@ -529,6 +530,27 @@ fn pack<B: Buffer>(mut buffer: B, kept: BlockSet) -> B {
     }
     buffer.shrink(kept.len());
     buffer
+}
+
+/// Loads the checksum pages of `blocks` that have changed after record `since`. For any other page,
+/// its upper bound serves the peer as well. Returns whether all of them are in memory.
+fn load_changed_pages<M: Memory>(
+    cx: &mut Context<'_, M>,
+    volume: VolumeId,
+    blocks: Range<u64>,
+    since: Seq,
+) -> bool {
+    let end = blocks.end.min(cx.disk.sums().blocks(volume));
+    let pages = (blocks.start / PAGE_BLOCKS * PAGE_BLOCKS..end).step_by(PAGE_BLOCKS as usize);
+    pages.fold(true, |has_all, first| {
+        let is_old = *cx
+            .disk
+            .sums()
+            .page_changes(volume, first / GROUP_BLOCKS)
+            .end()
+            <= since;
+        (is_old || cx.disk.load_sums(cx.env, volume, first..first + 1)) && has_all
+    })
 }
 
 /// The last record that changed each group of `blocks`. The list ends with the volume, so it is

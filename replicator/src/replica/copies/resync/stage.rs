@@ -155,7 +155,11 @@ impl Transfer {
             return Staged::Done;
         }
         let blocks = first * GROUP_BLOCKS..(end * GROUP_BLOCKS).min(self.stage.blocks(volume));
-        if !self.load_sums(cx, volume, blocks.clone()) {
+        let has_pages = match self.is_direct() {
+            true => self.load_sums(cx, volume, blocks.clone()),
+            false => (cx.disk).load_staged(cx.env, &mut self.stage, volume, blocks.clone()),
+        };
+        if !has_pages {
             return Staged::Wait;
         }
         let mut former_sums = Vec::new();
@@ -213,8 +217,8 @@ impl Transfer {
         Staged::Done
     }
 
-    /// Whether the stores have a group as of their last applied record. Its checksums must be in
-    /// memory.
+    /// Whether the stores have a group as of their last applied record. A direct transfer needs its
+    /// checksums in memory.
     fn is_store_at_base<M: Memory>(&self, disk: &Disk<M>, volume: VolumeId, group: u64) -> bool {
         if !self.is_direct() {
             let name = self.volumes.volumes.get(volume).map(|v| v.name);
