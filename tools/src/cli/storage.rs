@@ -84,7 +84,11 @@ pub(super) fn require_room_for_config(
         Some(need).filter(|need| (reloads || changes_volumes) && *need != Need::default())
     };
     let hosts = config.nodes.iter().filter(|host| need(host).is_some());
-    let survey = Survey::of(config, node, hosts, |host| need(host).unwrap_or_default());
+    let need = |host: &Node| need(host).unwrap_or_default();
+    let mut survey = Survey::of(config, node, hosts, need);
+    if running.is_some() {
+        survey = survey.or_with(wanted, node, need);
+    }
     if changes_volumes {
         return survey.require_room();
     }

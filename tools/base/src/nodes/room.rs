@@ -29,6 +29,28 @@ impl Survey {
         Self(ask_each(hosts, outlook))
     }
 
+    /// Asks the silent hosts again with an edited `config`, whose addresses or secret they may have
+    /// applied already.
+    #[must_use]
+    pub fn or_with(
+        mut self,
+        config: &Config,
+        me: &Node,
+        need: impl Fn(&Node) -> Need + Sync,
+    ) -> Self {
+        let is_silent = |host: &&Node| {
+            let mut answers = self.0.iter();
+            answers.any(|(name, outlook)| *name == host.name && outlook.is_err())
+        };
+        let again = Self::of(config, me, config.nodes.iter().filter(is_silent), need);
+        for (name, outlook) in again.0.into_iter().filter(|(_, outlook)| outlook.is_ok()) {
+            if let Some((_, first)) = self.0.iter_mut().find(|(host, _)| *host == name) {
+                *first = outlook;
+            }
+        }
+        self
+    }
+
     /// Asks all data nodes for the room for the same data.
     pub fn for_data(config: &Config, me: &Node, data: &BTreeMap<String, Data>) -> Self {
         Self::of(config, me, &config.nodes, |_| with_data(data.clone()))
