@@ -129,6 +129,7 @@ impl Operator {
                 "replctl upgrade",
                 "replctl verify --repair",
                 "replctl verify --rate 50MiB",
+                "replctl verify --zero-lost",
             ],
         );
         self.run_with(A, "replctl web --hash-password anna", "a long password");

@@ -26,11 +26,11 @@ pub mod ports;
 pub mod processes;
 pub mod protocols;
 pub mod record;
-#[cfg(test)]
-mod released;
 pub mod required_settings;
 pub mod shares;
 pub mod systems;
+#[cfg(test)]
+mod tests;
 pub mod uncopied;
 pub mod units;
 pub mod update_step;
