@@ -142,7 +142,8 @@ pub const TABLE: &[Row] = &[
         start: "Continues without a file that it cannot read",
         keys: &[],
         files: &[
-            "sums.summary", "undo.json", "verify.json", "devices.json", "hardware.json", "paths.json",
+            "sums.summary", "sums.previous",
+            "undo.json", "verify.json", "devices.json", "hardware.json", "paths.json",
             "holds.json", "orders.json", "offer.json", "failed-drill", "last-served", "events",
             "protect.json", "protect.lock", "backup.json", "backup-run.json", "backup-storage.json",
             "drbd.json", "drbd.finished", "page.pem",
