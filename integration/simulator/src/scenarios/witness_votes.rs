@@ -1,7 +1,7 @@
 //! Two data nodes and a witness whose vote must not count: after a forced promotion (D6), when it
 //! runs twice (X1, X2), and when it remembers records that no data node has (X3).
 
-use replicator::internal::Votes;
+use replicator::internal::{Ailment, Votes};
 use replicator::view::{Health, Membership};
 
 use super::forced_promotion::force_and_wait;
@@ -391,6 +391,39 @@ fn an_overruling_lasts_if_only_the_secondary_has_seen_the_copies_epochs() {
     assert_eq!(c.replace_node(A, W), Ok(()));
     c.run_for(SECOND);
     assert!((0..3).all(|n| c.nodes[n].view.health == Health::Ok));
+}
+
+#[test]
+fn writes_that_a_restored_witness_has_forgotten_are_never_overwritten() {
+    for wraps_journal in [false, true] {
+        let mut c = pair(12);
+        c.run_for(SECOND);
+        c.crash(W, POWER);
+        let snapshot = c.snapshot(W);
+        c.restart(W);
+        c.crash(B, POWER);
+        until_dropped(&mut c);
+        c.run_for(10 * SECOND);
+        c.stop_checking();
+        c.crash(A, POWER);
+        c.crash(W, POWER);
+        c.roll_back(W, snapshot);
+        c.restart(W);
+        c.restart(B);
+        c.must_promote(B);
+        c.must_write(B, 0, 9, 2);
+        if wraps_journal {
+            fill_the_journal(&mut c, B);
+        }
+        let applied = |c: &Cluster| c.nodes[A].superblock().expect("intact").applied.id;
+        let before = applied(&c);
+        c.restart(A);
+        c.run_for(10 * SECOND);
+        let replica = c.nodes[A].replica.as_ref().expect("the node runs");
+        let ailment = replica.diagnosis().ailment;
+        assert_eq!(ailment, Some(Ailment::Conflict), "{wraps_journal}");
+        assert_eq!(applied(&c), before, "{wraps_journal}");
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@
 use super::primary_tracker::PrimaryTracker;
 use crate::disk::{Disk, Version};
 use crate::env::Env;
+use crate::journal::log::last_common;
 use crate::memory::Memory;
 use crate::meta::config::{ConfigAt, Standing};
 use crate::replica::common::fault::Fault;
@@ -30,6 +31,15 @@ pub(crate) fn divergence<M: Memory>(disk: &Disk<M>, report: &Report) -> Option<E
 pub(crate) fn has_joined<M: Memory>(disk: &Disk<M>, report: Option<&Report>) -> bool {
     let own = (disk.superblock().uuid, disk.superblock().history);
     !is_blank(disk) || report.is_some_and(|r| !r.fresh && (r.uuid, r.history) == own)
+}
+
+/// Whether this node and the reporting peer have committed different records with one number (C1).
+/// A report of any age proves that, because no node ever takes a committed record back.
+pub(crate) fn has_conflict<M: Memory>(disk: &Disk<M>, report: &Report) -> bool {
+    let log = disk.log();
+    let common = last_common(log.epochs(), log.tail().id, &report.epochs, report.tail);
+    let committed = disk.committed().min(report.committed).min(report.tail.seq);
+    divergence(disk, report).is_none() && common.is_some_and(|id| id.seq < committed)
 }
 
 /// Gives a blank node a resource and history. Returns the superblock version to wait for, or `None`

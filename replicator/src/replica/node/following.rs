@@ -4,6 +4,7 @@ use super::Replica;
 use super::role::Role;
 use crate::memory::Memory;
 use crate::replica::common::condition::Action;
+use crate::replica::common::fault::Fault;
 use crate::replica::common::peer::Peer;
 use crate::replica::common::role::{StreamItem, Upstream};
 use crate::replica::consensus::{forks, identity, voter};
@@ -160,6 +161,13 @@ impl<M: Memory> Replica<M> {
         let Some(primary) = self.peers.on_mut(conn).filter(is_due) else {
             return;
         };
+        // An Inconsistent node has given up its records already.
+        let conflicts = |report| identity::has_conflict(&self.disk, report);
+        if !self.resync.is_in_place() && primary.report().is_some_and(conflicts) {
+            return self.on_fault(Fault::Conflict(
+                "the Primary's resync would overwrite committed records",
+            ));
+        }
         if !self.tracker.is_outdated() {
             let text = "this node is too far behind the Primary's journal: it is Outdated and \
                         needs a resync";
