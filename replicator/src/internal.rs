@@ -19,7 +19,7 @@ pub mod undo {
     pub use crate::disk::RESERVED_BLOCKS;
     pub use crate::journal::batch::labels::{bookmark_of, time_of};
     pub use crate::meta::bookmark::*;
-    pub use crate::undo::catalogue::{Catalogue, PointError};
+    pub use crate::undo::catalogue::{Catalogue, PointError, Tables};
     pub use crate::undo::chunk::SHARING_LEVEL;
     pub use crate::undo::contents::Contents;
     pub use crate::undo::driver::*;

@@ -6,9 +6,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use replicator::internal::undo::{Catalogue, PointError, RingId, UndoView, UnixMs};
+use replicator::internal::undo::{Catalogue, PointError, RingId, Tables, UndoView, UnixMs};
 use replicator::write_lease::LeaseNumber;
 use tokio::sync::Mutex;
+use tokio::task::AbortHandle;
 
 use crate::admin::points::{Closest, Listing, Offer, READ_TIMEOUT, Ring, Wanted, entries};
 use crate::channel::Snapshot;
@@ -22,12 +23,14 @@ use crate::node::rewind::trail::{self, Progress};
 const REWIND_PAUSE: Duration = Duration::from_millis(250);
 /// The pause is at least this many times as long as the look, so that it does not slow the rewind.
 const REWIND_PAUSE_FACTOR: u32 = 10;
+/// How long the tables stay in memory after a read. The web page asks more often than this.
+const TABLES_KEPT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) struct Points {
     cx: Rc<Context>,
     reader: Reader,
-    /// The last listing. Reading another one costs up to 32 MiB of I/O.
+    /// The last listing. Reading another one can cost 32 MiB of I/O.
     cached: RefCell<Option<Listing>>,
     /// For each lease of an unfinished rewind, whether this node has the data to finish it.
     rewinds: RefCell<BTreeMap<LeaseNumber, bool>>,
@@ -145,10 +148,10 @@ impl Points {
         let mut owners = locks.iter().map(|(_, lease)| lease.owner);
         let is_owner = owners.all(|owner| owner.is_some_and(|id| usize::from(id.0) == self.cx.me));
         let (config, node) = (self.cx.config(), self.cx.node());
-        let judge = move || {
+        let judge = move |tables: &mut Tables| {
             let names = Names::beside(&config.undo_path(&node));
             let has_file = is_owner && (names.ready.exists() || names.written.exists());
-            let load = || Catalogue::load(&mut Files::open(&node).ok()?).ok();
+            let load = || tables.catalogue(&mut Files::open(&node).ok()?).ok();
             let catalogue = (!has_file).then(load).flatten();
             let points = catalogue.map(|found| found.points).unwrap_or_default();
             BTreeMap::from_iter(locks.iter().map(|(volume, lease)| {
@@ -172,9 +175,9 @@ impl Points {
         look: impl FnOnce(&Catalogue) -> T + Send + 'static,
     ) -> Result<Option<T>, String> {
         let node = self.cx.node();
-        let read = move || {
+        let read = move |tables: &mut Tables| {
             let mut files = Files::open(&node).map_err(|error| error.to_string())?;
-            match Catalogue::load(&mut files) {
+            match tables.catalogue(&mut files) {
                 Ok(catalogue) => Ok(Some(look(&catalogue))),
                 Err(PointError::Withdrawn) => Ok(None),
                 Err(error) => Err(error.to_string()),
@@ -186,27 +189,40 @@ impl Points {
 
 /// Runs one read at a time, so that a hung disk holds one thread however many queries arrive.
 #[derive(Debug, Default)]
-struct Reader(Arc<Mutex<()>>);
+struct Reader {
+    tables: Arc<Mutex<Tables>>,
+    /// The task that frees the tables, which can take megabytes.
+    expiry: RefCell<Option<AbortHandle>>,
+}
 
 impl Reader {
     async fn run<T: Send + 'static>(
         &self,
         worker: &Worker,
         timeout: Duration,
-        read: impl FnOnce() -> T + Send + 'static,
+        read: impl FnOnce(&mut Tables) -> T + Send + 'static,
     ) -> Result<T, String> {
         let result = async {
-            let turn = Arc::clone(&self.0).lock_owned().await;
-            let job = move || {
-                // The job keeps the turn after its caller has given up.
-                let _turn = turn;
-                read()
-            };
+            let mut tables = Arc::clone(&self.tables).lock_owned().await;
+            self.postpone_expiry();
+            // The job keeps the lock after its caller has given up.
+            let job = move || read(&mut tables);
             worker.run(job).await.map_err(|error| error.to_string())
         };
         let seconds = timeout.as_secs();
         let late = |_| format!("the undo file was not read within {seconds} s; check its disk");
         tokio::time::timeout(timeout, result).await.map_err(late)?
+    }
+
+    fn postpone_expiry(&self) {
+        let tables = Arc::clone(&self.tables);
+        let task = tokio::spawn(async move {
+            tokio::time::sleep(TABLES_KEPT).await;
+            *tables.lock().await = Tables::default();
+        });
+        if let Some(earlier) = self.expiry.replace(Some(task.abort_handle())) {
+            earlier.abort();
+        }
     }
 }
 
@@ -227,13 +243,13 @@ mod tests {
         runtime.unwrap().block_on(async {
             assert!(
                 reader
-                    .run(&worker, brief, move || released.recv())
+                    .run(&worker, brief, move |_| released.recv())
                     .await
                     .is_err()
             );
-            assert!(reader.run(&worker, brief, || 1).await.is_err());
+            assert!(reader.run(&worker, brief, |_| 1).await.is_err());
             release.send(()).unwrap();
-            assert_eq!(reader.run(&worker, long, || 2).await, Ok(2));
+            assert_eq!(reader.run(&worker, long, |_| 2).await, Ok(2));
         });
     }
 }

@@ -61,7 +61,7 @@ impl Catalogue {
     /// # Errors
     /// If one of these is unreadable, or the node has withdrawn its points.
     pub fn load(files: &mut dyn NodeFiles) -> Result<Self, PointError> {
-        Self::load_rings(files, &RingId::ALL)
+        Tables::default().catalogue(files)
     }
 
     /// Like [`Self::load`], with only the hourly points, which include all marks. After two days of
@@ -70,18 +70,44 @@ impl Catalogue {
     /// # Errors
     /// As [`Self::load`].
     pub fn load_marks(files: &mut dyn NodeFiles) -> Result<Self, PointError> {
-        Self::load_rings(files, &[RingId::Hourly])
+        Tables::default().catalogue_of(files, &[RingId::Hourly])
     }
 
-    fn load_rings(files: &mut dyn NodeFiles, rings: &[RingId]) -> Result<Self, PointError> {
+    /// Returns the last point before `time` (U8). There are several if a clock was set back, so that
+    /// this time occurred more than once. There is none if all points are later.
+    #[must_use]
+    pub fn last_before(&self, time: UnixMs) -> Vec<&Point> {
+        let runs = self.points.split(|point| point.time >= time);
+        runs.filter_map(<[Point]>::last).collect()
+    }
+}
+
+/// The entries that earlier reads have found, so that the next catalogue costs only the new ones.
+#[derive(Debug, Default)]
+pub struct Tables([Vec<Point>; 2]);
+
+impl Tables {
+    /// Returns what [`Catalogue::load`] returns.
+    ///
+    /// # Errors
+    /// As [`Catalogue::load`].
+    pub fn catalogue(&mut self, files: &mut dyn NodeFiles) -> Result<Catalogue, PointError> {
+        self.catalogue_of(files, &RingId::ALL)
+    }
+
+    fn catalogue_of(
+        &mut self,
+        files: &mut dyn NodeFiles,
+        rings: &[RingId],
+    ) -> Result<Catalogue, PointError> {
         // The header runs ahead of the superblock, so it is read second.
         let superblock = superblock(files)?;
         let file = &mut One(files, NodeFile::Undo);
         let header = Header::load(file)?.filter(|header| header.matches(&superblock));
         let header = header.ok_or(PointError::Withdrawn)?;
-        let mut points = Vec::new();
+        let mut points = Vec::<Point>::new();
         for ring in rings {
-            points.extend(read_table(file, &header, *ring, 0)?);
+            points.extend(self.update(file, &header, *ring)?);
         }
         // A point enters the table before its write-back begins (U2).
         let applied = superblock.applied.id.seq;
@@ -100,14 +126,29 @@ impl Catalogue {
             is_same
         });
         let volumes = superblock.volumes;
-        Ok(Self { points, volumes })
+        Ok(Catalogue { points, volumes })
     }
 
-    /// Returns the last point before `time` (U8). There are several if a clock was set back, so that
-    /// this time occurred more than once. There is none if all points are later.
-    #[must_use]
-    pub fn last_before(&self, time: UnixMs) -> Vec<&Point> {
-        let runs = self.points.split(|point| point.time >= time);
-        runs.filter_map(<[Point]>::last).collect()
+    /// Brings the entries of one ring up to `header`, and returns them.
+    fn update(
+        &mut self,
+        file: &mut One<'_>,
+        header: &Header,
+        ring: RingId,
+    ) -> Result<&[Point], DiskError> {
+        let known = &mut self.0[ring as usize];
+        let first = header.rings[ring as usize].first;
+        known.retain(|point| point.number >= first);
+        let from = known.last().map_or(0, |last| last.number);
+        let newer = read_table(file, header, ring, from)?;
+        // A restart may have taken entries back, or begun the file afresh. Then the last one differs.
+        match known.pop() {
+            Some(last) if newer.first() != Some(&last) => {
+                known.clear();
+                known.extend(read_table(file, header, ring, 0)?);
+            }
+            _ => known.extend(newer),
+        }
+        Ok(known)
     }
 }

@@ -9,7 +9,6 @@ use nix::sys::statvfs::statvfs;
 use repl_base::Failure;
 use repl_base::nodes::room::{Data, Survey};
 use repl_base::ui::bar;
-use repl_volume::undo::local;
 use repl_volume::undo::reader::{PointReader, ReadError};
 use replicator::internal::undo::Point;
 use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64};
@@ -60,10 +59,7 @@ impl<'a> Differences<'a> {
         parts: &'a [Part],
         present: Option<&Point>,
     ) -> Result<Self, Failure> {
-        let (files, catalogue) = match present {
-            Some(_) => local::open_marks(site.config, site.node)?,
-            None => local::open(site.config, site.node)?,
-        };
+        let (files, catalogue) = site.points()?;
         let mut pairs = Vec::new();
         for part in parts {
             let Some(target) = &part.target else { continue };

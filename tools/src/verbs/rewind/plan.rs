@@ -6,7 +6,7 @@ use nbd_server::internal::rewind::trail::{self, Progress};
 use nbd_server::startup::superblock;
 use repl_base::Failure;
 use repl_base::ui::when::{Chosen, Clock, NoPoint, When};
-use repl_volume::undo::{local, others, select};
+use repl_volume::undo::{others, select};
 use replicator::internal::undo::{Catalogue, Point};
 use replicator::meta::volumes::Volumes;
 use replicator::types::VolumeId;
@@ -68,7 +68,7 @@ impl<'a> Planner<'a> {
         report: &'a Report,
         clock: Clock,
     ) -> Result<Self, Failure> {
-        let catalogue = local::open(site.config, site.node).map(|(_, catalogue)| catalogue);
+        let catalogue = site.points().map(|(_, catalogue)| catalogue);
         let has_all =
             |found: &Volumes| report.volumes.iter().all(|v| found.find(&v.name).is_some());
         let Some(volumes) = superblock(site.node)

@@ -1,5 +1,6 @@
 //! The node on which a rewind runs, and the requests that all steps share.
 
+use std::cell::RefCell;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,12 +10,15 @@ use nbd_server::admin::lease::Lease;
 use nbd_server::admin::{AdminError, ExitCode, Report};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::{Request, Response};
+use nbd_server::internal::points::Files;
 use nbd_server::internal::rewind::Names;
 use nbd_server::nbd::client::claim::{self, OpenError};
 use repl_base::Failure;
 use repl_base::nodes::send::send;
 use repl_base::procedure::Lock;
 use repl_base::system::programs::poll;
+use repl_volume::undo::local;
+use replicator::internal::undo::{Catalogue, Tables};
 
 pub(super) const POLL: Duration = Duration::from_millis(50);
 
@@ -28,6 +32,7 @@ pub(super) struct Site<'a> {
     /// The limit for each request.
     pub(super) timeout: Duration,
     pub(super) names: Names,
+    tables: RefCell<Tables>,
     /// Keeps other rewinds of this host out. The leases keep those of other hosts out.
     _lock: Lock,
 }
@@ -46,8 +51,14 @@ impl<'a> Site<'a> {
             node,
             timeout,
             names: Names::beside(&node.undo_path_in_use()),
+            tables: RefCell::default(),
             _lock: lock,
         })
+    }
+
+    /// Returns the node's files, and its points as they are now.
+    pub(super) fn points(&self) -> Result<(Files, Catalogue), Failure> {
+        local::reopen(self.config, self.node, &mut self.tables.borrow_mut())
     }
 
     pub(super) fn file_failure(&self, error: io::Error) -> Failure {

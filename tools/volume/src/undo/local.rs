@@ -8,12 +8,21 @@ use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::points::{ConcurrentFiles, Files};
 use nbd_server::internal::rewind::Names;
 use repl_base::Failure;
-use replicator::internal::undo::{Catalogue, Image, NodeFiles, Point, PointError};
+use replicator::internal::undo::{Catalogue, Image, NodeFiles, Point, PointError, Tables};
 use replicator::types::{BLOCK_BYTES_U64, VolumeId};
 
 /// Returns the node's files and its points, or explains why it has none.
 pub fn open(config: &Config, node: &Node) -> Result<(Files, Catalogue), Failure> {
     open_with(config, node, Catalogue::load)
+}
+
+/// Like [`open`], but reads only the points that `tables` lacks.
+pub fn reopen(
+    config: &Config,
+    node: &Node,
+    tables: &mut Tables,
+) -> Result<(Files, Catalogue), Failure> {
+    open_with(config, node, |files| tables.catalogue(files))
 }
 
 /// Like [`open`], but reads only the hourly points and the marks, which is much cheaper.
@@ -24,7 +33,7 @@ pub fn open_marks(config: &Config, node: &Node) -> Result<(Files, Catalogue), Fa
 fn open_with(
     config: &Config,
     node: &Node,
-    load: fn(&mut dyn NodeFiles) -> Result<Catalogue, PointError>,
+    load: impl FnOnce(&mut dyn NodeFiles) -> Result<Catalogue, PointError>,
 ) -> Result<(Files, Catalogue), Failure> {
     let name = &node.name;
     if node.role == NodeRole::Witness {

@@ -10,7 +10,7 @@ use nbd_server::startup::superblock;
 use repl_base::Failure;
 use repl_base::nodes::queries::has_current_disks;
 use repl_base::ui::when::{Chosen, Clock, NoPoint, When};
-use replicator::internal::undo::{CLOSE_MS, Catalogue, Point, UnixMs};
+use replicator::internal::undo::{CLOSE_MS, Catalogue, Point, Tables, UnixMs};
 
 use super::{local, others};
 
@@ -37,7 +37,8 @@ pub fn select(
         names if names.is_empty() => text,
         names => format!("{text}. For that point, run this command on {names}"),
     };
-    let load = || match local::open(config, node) {
+    let mut tables = Tables::default();
+    let mut load = || match local::reopen(config, node, &mut tables) {
         Ok((_, catalogue)) => Ok(catalogue),
         Err(failure) => Err(Failure::Failed(with_holders(failure.to_string()))),
     };

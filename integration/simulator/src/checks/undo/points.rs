@@ -51,6 +51,8 @@ pub(crate) struct Points {
     ageing: Ageing,
     /// The sum of the clock's small steps backwards.
     set_back_ms: u64,
+    /// The tables of a reader that outlives the node's restarts.
+    tables: Tables,
 }
 
 impl Points {
@@ -107,9 +109,14 @@ impl Points {
             self.merges.insert(applied);
         }
         let loaded = Catalogue::load(&mut Files(&n.disks)).map(|catalogue| catalogue.points);
+        let continued = self.tables.catalogue(&mut Files(&n.disks));
         match &loaded {
-            _ if n.disks.undo.is_damaged || n.damage.severe => {}
+            _ if n.disks.undo.is_damaged || n.damage.severe => self.tables = Tables::default(),
             Ok(points) => {
+                assert!(
+                    continued.is_ok_and(|catalogue| catalogue.points == *points),
+                    "a reader that has kept the tables finds other points than a new one"
+                );
                 self.check_losses(n, config, points, n.time_of_day(now));
                 self.check_gaps(n, points);
                 self.check_write_back(n, applied, points, log);
