@@ -1,6 +1,7 @@
 //! `replctl mark` and `replctl rewind`. A volume that accepts clients is never half rewound (U10).
 
 mod interruptions;
+mod lost_blocks;
 mod origins;
 pub(crate) mod steps;
 

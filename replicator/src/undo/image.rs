@@ -108,6 +108,18 @@ impl Image {
         })
     }
 
+    /// Returns the blocks that this node could not read when they were overwritten.
+    pub fn lost(&self) -> impl Iterator<Item = u64> {
+        let saved = self.copies.within(0..self.bytes() / BLOCK_BYTES_U64);
+        saved.filter_map(|(block, is_zero)| (!is_zero && self.is_lost(block)).then_some(block))
+    }
+
+    /// Whether a block is among [`Self::lost`].
+    #[must_use]
+    pub fn is_lost(&self, block: u64) -> bool {
+        self.copies.get(block) == Some(Saved::Lost)
+    }
+
     /// Whether the point shares a block with the live volume, so that a peer's copy can repair it.
     #[must_use]
     pub fn is_in_store(&self, block: u64) -> bool {

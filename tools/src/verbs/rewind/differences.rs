@@ -9,6 +9,7 @@ use nix::sys::statvfs::statvfs;
 use repl_base::Failure;
 use repl_base::nodes::room::{Data, Survey};
 use repl_base::ui::bar;
+use repl_base::ui::output::counted;
 use repl_volume::undo::reader::{PointReader, ReadError};
 use replicator::internal::undo::Point;
 use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64};
@@ -68,7 +69,12 @@ impl<'a> Differences<'a> {
                     .map_err(|e| unreadable(part, &e))
             };
             let present = present.or(catalogue.points.last()).unwrap_or(target);
-            let (then, now) = (open(target)?, open(present)?);
+            let (mut then, now) = (open(target)?, open(present)?);
+            if site.zeroes_lost {
+                then.zero_lost();
+            } else {
+                require_whole(part, &then)?;
+            }
             let windows = windows(then.image().overwritten());
             pairs.push(Pair {
                 part,
@@ -272,6 +278,20 @@ fn batches(windows: &[Range<u64>]) -> impl Iterator<Item = &[Range<u64>]> {
         }
         fits
     })
+}
+
+fn require_whole(part: &Part, point: &PointReader) -> Result<(), Failure> {
+    let mut lost = point.image().lost();
+    let Some(first) = lost.next() else {
+        return Ok(());
+    };
+    bail!(
+        "the point lacks {} of {}, from block {first} on, which this node could not read at that \
+         time. Use a later point, or another node. If no node had a good copy, add --zero-lost to \
+         rewind the rest",
+        counted(1 + lost.count() as u64, "block"),
+        part.name
+    );
 }
 
 fn unreadable(part: &Part, error: &ReadError) -> Failure {

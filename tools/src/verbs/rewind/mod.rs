@@ -61,6 +61,9 @@ pub(crate) struct RewindArgs {
     /// Only start the service, if the stop with this version has outlived its rewind
     #[arg(long, value_name = "VERSION", conflicts_with_all = ["to", "finish"], hide = true)]
     rescue: Option<u64>,
+    /// Write zeroes for the blocks that were unreadable at the point, instead of refusing
+    #[arg(long)]
+    zero_lost: bool,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -79,7 +82,8 @@ pub(crate) fn run(
     let clock = Clock::system();
     // Only this node's own `repld` may judge the claims of its file.
     report_of(node)?;
-    let site = &Site::enter(config, node, Duration::from_secs(args.timeout))?;
+    let timeout = Duration::from_secs(args.timeout);
+    let site = &Site::enter(config, node, timeout, args.zero_lost)?;
     if let Some(version) = args.rescue {
         return rescue::run(site, version);
     }

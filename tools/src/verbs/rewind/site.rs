@@ -31,6 +31,8 @@ pub(super) struct Site<'a> {
     pub(super) node: &'a Node,
     /// The limit for each request.
     pub(super) timeout: Duration,
+    /// Whether the operator accepts zeroes for the blocks that a point lacks.
+    pub(super) zeroes_lost: bool,
     pub(super) names: Names,
     tables: RefCell<Tables>,
     /// Keeps other rewinds of this host out. The leases keep those of other hosts out.
@@ -42,6 +44,7 @@ impl<'a> Site<'a> {
         config: &'a Config,
         node: &'a Node,
         timeout: Duration,
+        zeroes_lost: bool,
     ) -> Result<Self, Failure> {
         let busy = "another replctl rewind runs on this host: wait until it ends";
         let lock = Lock::try_take(&lock_path(node))?;
@@ -50,6 +53,7 @@ impl<'a> Site<'a> {
             config,
             node,
             timeout,
+            zeroes_lost,
             names: Names::beside(&node.undo_path_in_use()),
             tables: RefCell::default(),
             _lock: lock,

@@ -36,6 +36,8 @@ pub struct PointReader {
     volume: String,
     files: ConcurrentFiles,
     image: Image,
+    /// Whether the blocks of [`Image::lost`] read as zeroes, instead of failing.
+    zeroes_lost: bool,
 }
 
 impl PointReader {
@@ -52,7 +54,13 @@ impl PointReader {
             volume: volume.to_owned(),
             files,
             image,
+            zeroes_lost: false,
         })
+    }
+
+    /// Lets [`Self::read`] return zeroes for the blocks of [`Image::lost`].
+    pub fn zero_lost(&mut self) {
+        self.zeroes_lost = true;
     }
 
     pub fn image(&self) -> &Image {
@@ -92,6 +100,10 @@ impl PointReader {
         let (began, mut pause) = (Instant::now(), Duration::ZERO);
         loop {
             let repair = match self.image.read(&mut self.files, block, data) {
+                Err(PointError::BadBlock(_)) if self.zeroes_lost && self.image.is_lost(block) => {
+                    data.fill(0);
+                    return Ok(());
+                }
                 Err(PointError::BadBlock(_)) if !self.image.is_in_store(block) => {
                     return Err(ReadError::Saved(block));
                 }
