@@ -13,6 +13,8 @@ pub struct Need {
     pub sizes: BTreeMap<String, Size>,
     /// The data that the volumes get, by name.
     pub data: BTreeMap<String, Data>,
+    /// Whether a resync collects the data in its stage, before the stores get it.
+    pub is_staged: bool,
     /// The path and the size in bytes of a new undo file.
     pub undo_file: Option<(PathBuf, u64)>,
 }

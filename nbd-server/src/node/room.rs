@@ -129,6 +129,15 @@ impl Store {
         Ok(demands)
     }
 
+    /// Returns how much more data the new contents have than the store is known to have now.
+    fn lacking_bytes(&self) -> u64 {
+        let Some(Data::Contents { bytes }) = self.data else {
+            return 0;
+        };
+        let bytes = bytes.min(self.place.bytes);
+        bytes.saturating_sub(self.place.used_bytes().unwrap_or(bytes))
+    }
+
     /// Returns the space that a file has after the command, with its reserve, if the file grows.
     fn grown_file(&self) -> Option<(PathBuf, u64)> {
         let (size, held_bytes) = (self.place.bytes, self.place.held_bytes);
@@ -150,6 +159,8 @@ struct Layout {
     journal: Place,
     undo: Option<Place>,
     sums: PathBuf,
+    /// The stage, if the stores' new data passes through it.
+    stage: Option<PathBuf>,
 }
 
 impl Layout {
@@ -176,6 +187,7 @@ impl Layout {
             journal: Place::at(node.journal_path(), config.journal.size_bytes).into_written(),
             undo: undo.map(|(path, bytes)| Place::of_undo_file(path, bytes.min(VOLUME_BYTES_MAX))),
             sums: node.sums_path(),
+            stage: need.is_staged.then(|| node.stage_path()),
         }
     }
 
@@ -191,7 +203,10 @@ impl Layout {
             let new = self.stores.iter().map(|store| store.place.bytes);
             refusals.extend(checksum_shortage(&self.sums, old, new));
         }
-        let files = space::shortages(self.stores.iter().filter_map(Store::grown_file));
+        let staged_bytes = self.stores.iter().map(Store::lacking_bytes).sum();
+        let stage = self.stage.clone().filter(|_| staged_bytes > 0);
+        let files = self.stores.iter().filter_map(Store::grown_file);
+        let files = space::shortages(files.chain(stage.map(|path| (path, staged_bytes))));
         refusals.extend(files.iter().map(space::Shortage::refusal));
         for store in &self.stores {
             match store.demands() {

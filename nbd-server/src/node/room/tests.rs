@@ -49,6 +49,7 @@ fn outlook(stores: impl Into<Vec<Store>>) -> Outlook {
         journal: Place::at("/dev/null".into(), 0),
         undo: None,
         sums: PathBuf::new(),
+        stage: None,
     };
     layout.outlook()
 }
@@ -116,7 +117,7 @@ fn a_sparse_file_may_exceed_its_disk_but_its_data_and_checksums_may_not() {
         let need = Need {
             sizes: [("new".into(), Size { bytes, store })].into(),
             data: data.map(|data| ("new".into(), data)).into_iter().collect(),
-            undo_file: None,
+            ..Need::default()
         };
         look(&site.config, site.node(), &site.volumes(), &need)
     };
@@ -131,4 +132,24 @@ fn a_sparse_file_may_exceed_its_disk_but_its_data_and_checksums_may_not() {
     if free_bytes < 1 << 40 {
         assert_one(&look(u64::MAX, None).refusals, "checksums");
     }
+}
+
+#[test]
+fn a_staged_copy_needs_room_for_its_data_twice() {
+    let site = Site::new("a");
+    let store = site.path("new.img");
+    let (_, free_bytes) = data_path::host::space::file_system(&store).unwrap();
+    let bytes = free_bytes / 4 * 3;
+    let refusals = |is_staged| {
+        let store = store.clone();
+        let need = Need {
+            sizes: [("new".into(), Size { bytes, store })].into(),
+            data: [("new".into(), Data::Contents { bytes })].into(),
+            is_staged,
+            undo_file: None,
+        };
+        look(&site.config, site.node(), &site.volumes(), &need).refusals
+    };
+    assert_eq!(refusals(false), [""; 0]);
+    assert_one(&refusals(true), "the data needs");
 }

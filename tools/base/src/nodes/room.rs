@@ -61,7 +61,11 @@ impl Survey {
         let source = source.and_then(|source| ask(config, me, source, Need::default()).ok());
         let used = source.unwrap_or_default().used_bytes.into_iter();
         let data = BTreeMap::from_iter(used.map(|(name, bytes)| (name, Data::Contents { bytes })));
-        Self::of(config, me, [target], |_| with_data(data.clone()))
+        let need = |_: &Node| Need {
+            is_staged: true,
+            ..with_data(data.clone())
+        };
+        Self::of(config, me, [target], need)
     }
 
     /// Names each host that the command would fill, with the remedy.
