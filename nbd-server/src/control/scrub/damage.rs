@@ -36,7 +36,9 @@ impl Dates {
                 self.saved.has_lost_blocks = false;
             }
             self.saved.has_lost_blocks |= verified.lost > 0;
-            if !verified.is_clean() {
+            // Without all nodes, the known lost blocks look like damage of those that answered.
+            let may_be_lost = self.saved.has_lost_blocks && verified.missed != 0;
+            if !verified.is_clean() && !may_be_lost {
                 self.saved.damaged.extend(names(diagnosis.damaged_nodes));
             }
         }

@@ -197,6 +197,15 @@ fn lost_blocks_count_until_this_node_is_found_intact() {
 }
 
 #[test]
+fn lost_blocks_stay_lost_in_a_verification_that_misses_a_node() {
+    let mut node = Verifying::new();
+    node.lost = 1;
+    node.end(true, 0, 0);
+    node.lost = 0;
+    assert_eq!(node.end(true, 0b10, 0b01), [Code::LostBlocks]);
+}
+
+#[test]
 fn a_node_is_unfit_only_for_its_own_damage_that_others_may_lack() {
     for (verified_lost, read_lost, damaged, is_spared) in [
         (1, 0, 0, true),
