@@ -213,8 +213,8 @@ pub(super) enum Verb {
         /// Check, install and apply this host's file on all hosts
         #[arg(long)]
         all: bool,
-        /// Do not ask before replacing a host's own edits, restarting the service, adding a host or
-        /// destroying points
+        /// With --all, do not ask before replacing a host's own edits, restarting the service, adding
+        /// a host or destroying points
         #[arg(long, requires = "all")]
         yes: bool,
         /// List the changes without applying them
@@ -561,7 +561,7 @@ pub(super) enum Verb {
         /// Show only the checksums
         #[arg(long)]
         sums: bool,
-        /// Read the stores completely and list the blocks that do not match their checksums
+        /// With --sums, read the stores completely and list the blocks that do not match their checksums
         #[arg(long, requires = "sums")]
         verify: bool,
         /// Print one JSON object per line

@@ -54,13 +54,10 @@ impl UndoChange {
                 (text, obstacle(cx, file.clone(), replaced.clone()).await)
             }
         };
-        let lost = lost_points(cx, wanted.as_ref()).map(range_text);
         if let Some(why) = obstacle.as_ref().filter(|_| !is_retry) {
-            let loss = lost
-                .map(|range| format!("; a restart with this config destroys the points {range}"));
-            return Err(refused(why.clone() + &loss.unwrap_or_default()));
+            return Err(refused(why.clone()));
         }
-        if let Some(range) = lost {
+        if let Some(range) = lost_points(cx, wanted.as_ref()).map(range_text) {
             text += &format!(", which destroys the points {range}");
         }
         Ok(Some(Self {

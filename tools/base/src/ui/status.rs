@@ -299,6 +299,13 @@ fn write_lease(lease: &WriteLeaseStatus) -> String {
     format!("  {volume}: write lease {number} of {owner}{purpose}{state}\n")
 }
 
+/// Names each writer that keeps another client read-only.
+fn contested_writers<'a>(reports: impl Iterator<Item = &'a Report>) -> String {
+    let writers = reports.flat_map(|report| &report.writers);
+    let contested = writers.filter(|writer| writer.read_only_client.is_some());
+    contested.map(writer).collect()
+}
+
 fn writer(status: &WriterStatus) -> String {
     let others = match &status.read_only_client {
         Some(client) => format!("{client} got read-only access"),

@@ -76,9 +76,9 @@ impl Loss {
                 format!("the file {}", names.join(", also named "))
             }
             Ok(BlockUse::Directory(path)) => format!("the directory {}", path.display()),
-            Ok(BlockUse::Metadata) => {
-                "the file system's metadata, or a deleted file that is still open".to_owned()
-            }
+            Ok(BlockUse::Metadata) => "metadata, a deleted file that is still open, or space that \
+                                       the file system has set aside"
+                .to_owned(),
             Err(why) => format!("contents unknown, because {why}"),
         };
         text::line(format!("{blocks} of volume {}: {contents}", self.volume))
@@ -108,13 +108,17 @@ pub(super) fn next_step(losses: &[Loss]) -> String {
         "verify names the files on the host that has the volume mounted. To give up the blocks \
          whatever they hold, unmount and detach the volume, then "
     } else if !losses.iter().all(Loss::may_be_zeroed) {
-        "metadata is zeroed only while the volume is unused: unmount and detach it, then "
-    } else if losses.iter().any(has_file) {
-        "restore or delete the named files, then "
+        "unmount and detach the volume, because metadata is zeroed only while it is unused, then "
     } else {
         ""
     };
-    format!("{first}run replctl verify --zero-lost on the Primary; see replctl explain lost-blocks")
+    let files = match losses.iter().any(has_file) {
+        true => "restore or delete the named files, then ",
+        false => "",
+    };
+    format!(
+        "{files}{first}run replctl verify --zero-lost on the Primary; see replctl explain lost-blocks"
+    )
 }
 
 /// Zeroes the blocks for which that is safe. `confirm` gets the consequences, unless there are none.
@@ -147,7 +151,10 @@ pub(super) fn zero(
     let count = counted(block_count(chosen.iter().copied()), "lost block");
     let mut report = format!("zeroed {count}; verifying again\n");
     for volume in unchecked {
-        report += &format!("check the file system of {volume} before you mount it\n");
+        report += &format!(
+            "check the file system of {volume} before you mount it; that check finds no zeroes in a \
+             file, so restore the files that verify has named\n"
+        );
     }
     Ok(Some(report))
 }

@@ -30,6 +30,7 @@ pub fn all(resource: &str, verdict: &Judgement, answers: &[Asked<'_>], colour: b
 
     out.push_str(&remark_lines(verdict, answers, |_| true));
     let reports = answers.iter().filter_map(|answer| answer.said.ok());
+    out.push_str(&super::contested_writers(reports.clone()));
     out.push_str(&super::served::calls(reports.clone()));
     out.push_str(&super::served::line(reports.clone()));
     out.push_str(&super::served::drill(reports.clone()));

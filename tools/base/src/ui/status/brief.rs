@@ -9,8 +9,8 @@ use nbd_server::internal::admin::{FileSystem, Judgement};
 
 use super::all::{self, Asked};
 use super::{
-    backup, bytes, headline, health, mounts, paint, paragraphs, paths, process_faults, served,
-    steps, title, undo, writer,
+    backup, bytes, contested_writers, headline, health, mounts, paint, paragraphs, paths,
+    process_faults, served, steps, title, undo,
 };
 use crate::ui::explain::hint_for;
 
@@ -30,8 +30,7 @@ pub fn brief(
                 .all(|c| c.node.as_deref() != Some(answer.node))
     };
     let mut facts = hosts(&me.name, answers) + &space(answers, &reports);
-    let writers = reports.iter().flat_map(|report| &report.writers);
-    facts.extend(writers.filter(|w| w.read_only_client.is_some()).map(writer));
+    facts += &contested_writers(reports.iter().copied());
     facts += &served::calls(reports.iter().copied());
     facts += &match backup::line(reports.iter().copied()) {
         line if line.is_empty()
