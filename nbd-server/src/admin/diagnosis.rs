@@ -31,6 +31,9 @@ pub struct Diagnosis {
     /// The node's own replication addresses in the config that it runs with. Empty up to 0.4.0.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) addresses: Vec<SocketAddr>,
+    /// The addresses that the node knows of each connected peer that runs with another config.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) peer_addresses: BTreeMap<String, Vec<SocketAddr>>,
     /// Whether the node has the requests `facts` and `follow`.
     pub(crate) can_push: bool,
     /// Whether the node has the request `omit-repeats`.
@@ -65,6 +68,7 @@ impl Diagnosis {
             members: names(|share| share.is_member),
             recreated: names(|share| share.has_other_disks),
             addresses: Vec::new(),
+            peer_addresses: BTreeMap::new(),
             ailment: core.ailment.map(|ailment| ailment.to_string()),
             outsiders: core.outsiders.iter().filter_map(named).collect(),
             can_succeed_alone: core.can_succeed_alone,

@@ -87,6 +87,12 @@ impl StatusBuilder {
         let mut dialled = peers.filter(|(_, peer)| peer.connection == Connection::Connecting);
         (codes.can_push, codes.can_omit_repeats) = (true, true);
         codes.addresses = config.nodes[self.cx.me].addresses().collect();
+        for (node, link) in config.nodes.iter().zip(&facts.links) {
+            if link.is_up && link.digest.is_some_and(|digest| digest != config.digest()) {
+                let addresses = node.addresses().collect();
+                codes.peer_addresses.insert(node.name.clone(), addresses);
+            }
+        }
         codes.wrong_address =
             dialled.find_map(|(index, _)| facts.links[index].wrong_address.clone());
         let partner = self.cx.quorum(snapshot).partner_of(self.cx.own_id());

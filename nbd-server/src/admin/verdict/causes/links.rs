@@ -23,6 +23,7 @@ pub(super) fn find(cluster: &ClusterView<'_>, primary: Option<&str>) -> Vec<Caus
             Some(silence) if cluster.views(name).all(is_connected) => Some(mute(name, silence)),
             _ => None,
         });
+        causes.extend(moved(cluster, name));
         for other in cluster.nodes().skip(index + 1) {
             causes.extend(disconnected(cluster, node, other));
             causes.extend(disconnected(cluster, other, node));
@@ -49,6 +50,27 @@ fn wrong_addresses(cluster: &ClusterView<'_>, host: &str) -> Option<Cause> {
         ..Cause::new(Code::Refused, None, Urgency::Absence, text).with([edit])
     };
     Some(cause.with(report.map(|_| repairs::adjust(cluster.config, host))))
+}
+
+/// A node that has only addresses which a connected peer does not know. That connection is the last.
+fn moved(cluster: &ClusterView<'_>, name: &str) -> Option<Cause> {
+    let own = &cluster.report(name)?.diagnosis.as_ref()?.addresses;
+    let (other, known) = cluster.reports().find_map(|report| {
+        let known = report.diagnosis.as_ref()?.peer_addresses.get(name)?;
+        let is_unknown = !known.iter().any(|address| own.contains(address));
+        is_unknown.then_some((&report.node, known.first()?))
+    })?;
+    let text = format!(
+        "{name} has the address {}, but {other} knows it at {known}, so a new connection can fail",
+        own.first()?
+    );
+    let file = cluster.config.file.display();
+    let edit = format!("correct the wrong one of these addresses in {file}");
+    let cause = Cause::new(Code::OtherSettings, Some(name), Urgency::Fault, text);
+    Some(cause.with([
+        Advice::manual(name, edit),
+        repairs::adjust_all(cluster.config, name),
+    ]))
 }
 
 /// A node that reaches none of the others may be the one that is cut off.

@@ -36,6 +36,18 @@ fn wrong_addresses_are_corrected_on_their_host_and_lead_to_no_forced_promotion()
 }
 
 #[test]
+fn a_node_whose_address_its_peers_do_not_know_is_a_fault_while_it_is_still_connected() {
+    let mut scene = Scene::new("abc");
+    let [old, new] = ["127.0.0.1:7002", "127.0.0.1:7020"].map(|text| text.parse().unwrap());
+    scene.diagnosis("a").peer_addresses = [("c".into(), vec![old])].into();
+    scene.diagnosis("c").addresses = vec![new, old];
+    assert_eq!(scene.verdict().health, Health::Ok);
+    scene.diagnosis("c").addresses = vec![new];
+    assert_eq!(scene.verdict().health, Health::Degraded);
+    assert_eq!(scene.commands(), ["c# replctl adjust --all"]);
+}
+
+#[test]
 fn a_new_node_with_an_old_config_is_created_again_before_it_is_admitted() {
     let mut scene = Scene::new("abc");
     scene.exclude("c", Ailment::NotAdmitted);
