@@ -123,7 +123,9 @@ fn a_block_that_rots_before_it_has_a_checksum_never_becomes_the_correct_copy() {
     let mut c = adopted_pair(0);
     rot(&mut c, 100);
     assert_eq!(run_verification(&mut c, A, VERIFY).differing, 1);
-    assert!(run_verification(&mut c, A, REPAIR).is_clean());
-    assert_eq!(c.nodes[B].view.integrity.repaired_blocks, 0);
+    let repair = run_verification(&mut c, A, REPAIR);
+    assert!(repair.is_clean() && repair.differing == 1, "{repair:?}");
+    let repaired = [A, B].map(|node| c.nodes[node].view.integrity.repaired_blocks);
+    assert_eq!(repaired, [1, 0]);
     c.read_all(A);
 }

@@ -19,6 +19,9 @@ use crate::wire::frame::{Checked, Mend, VerifyFrame};
 const ATTEMPTS_MAX: u32 = 12;
 /// The pause before a page is requested again.
 const PAUSE_NS: u64 = 20_000_000;
+/// The time for the repairs that a trial has ordered.
+const TRIAL_REPAIR_NS: u64 = 100_000_000;
+
 /// The most repairs that are ordered on one node before the page is compared again.
 const ORDERS_MAX: usize = 8;
 /// The most repair rounds without progress.
@@ -172,10 +175,12 @@ impl Run {
         }
         let mut wrong = wrong_copies(cx, &page, blocks.start);
         wrong.retain(|copy| !page.lost.contains(&copy.block));
+        // Otherwise only computed checksums could decide, so all blocks without one are replaced.
+        let is_decided = page.stalls < STALLS_MAX && agrees_with_recorded(&page, &wrong);
         if page.is_trial && wrong.is_empty() {
             self.confirm(cx, &page, at, blocks.start);
-        } else if page.is_trial && self.tally.repair {
-            page.is_trial = false;
+        } else if page.is_trial && self.tally.repair && !is_decided {
+            (page.is_trial, page.stalls) = (false, 0);
             return self.repeat(cx.env.now(), page);
         }
         // A node may have no checksum for a bad block. That block is counted as bad already.
@@ -239,8 +244,17 @@ impl Run {
                 self.send(cx, node, VerifyFrame::Mend(order));
             }
         }
-        self.repeat(cx.env.now(), page);
+        // In a trial, the nodes answer without waiting for their repairs.
+        let pause_ns = if page.is_trial { TRIAL_REPAIR_NS } else { 0 };
+        self.repeat(cx.env.now().after(pause_ns), page);
     }
+}
+
+/// Whether some node has recorded all its checksums of the page, and none of those is `wrong`.
+fn agrees_with_recorded(page: &Page, wrong: &[WrongCopy]) -> bool {
+    let recorded = page.answers.iter().filter(|(_, a)| a.unknown == 0);
+    let recorded = NodeSet::from_iter(recorded.map(|(node, _)| *node));
+    !recorded.is_empty() && !wrong.iter().any(|copy| recorded.contains(copy.node))
 }
 
 /// Finds the copies on a page that differ from the right one (C5). The right copy is that of a
