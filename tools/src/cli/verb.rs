@@ -82,7 +82,8 @@ pub(super) enum Verb {
     ///
     /// It has the fence, the promotable clone, the service's group and the constraints, in the names
     /// of the installed Pacemaker. Nothing is changed: read the result, and load it with crmsh or
-    /// pcs. replctl check judges the running configuration by the same rules.
+    /// pcs. If Pacemaker runs the disk already, the result only adds the named mounts, addresses and
+    /// units to its service. replctl check judges the running configuration by the same rules.
     Pacemaker(repl_pacemaker::verb::PacemakerArgs),
     /// Move an installed phone system to the replicated disk
     ///
