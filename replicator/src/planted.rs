@@ -206,6 +206,10 @@ bugs! {
         DroppedToldEarly,
         /// While a membership change is pending, the lease needs only the new config's voters (L1).
         LeaseOfNewAlone,
+        /// A handed vote stays with its receiver after a new connection (F4).
+        HandedVoteKept,
+        /// A handed vote ends the wait for its node's lease, as a confirmed stop does (F4).
+        HandedVoteEndsLease,
         /// Voters promise an epoch to a fenced node (F1).
         FencedIsPromised,
         /// The fence marks in a report keep the sender's node numbers (F1).

@@ -127,6 +127,21 @@ pub(crate) fn without_stopped(config: &ClusterConfig, node: &Standing) -> Option
     })
 }
 
+/// Returns `config` with the node `own` back in it, if the other of two nodes has continued alone
+/// after its stop (T8).
+pub(crate) fn with_returned(config: &ClusterConfig, own: Incarnation) -> Option<ClusterConfig> {
+    let node = config.standing(own).filter(|n| n.stopped && !n.counts())?;
+    let is_alone = config.voters() == 1 && config.nodes.iter().filter(|n| n.counts()).count() == 1;
+    config
+        .with(Standing::full(node.name, own, true))
+        .filter(|_| is_alone)
+}
+
+/// Whether the node `own` may begin a term after `config` (T1, T8).
+pub(crate) fn may_lead(config: &ClusterConfig, own: Incarnation) -> bool {
+    config.is_member(own) || with_returned(config, own).is_some()
+}
+
 /// The member that a new Primary's epoch record drops, because there would be no majority otherwise
 /// (T6). `may_drop` is false if the policy forbids automatic drops.
 pub(crate) fn member_to_drop<'a>(

@@ -312,6 +312,9 @@ pub struct Diagnosis {
     /// Whether a confirmed stop of the other of two nodes would let this one serve (F2, F3).
     #[doc(hidden)]
     pub can_succeed_alone: bool,
+    /// Whether a promotion would make this node a member again (T8).
+    #[doc(hidden)]
+    pub can_return: bool,
     /// The votes that do not count. This field is no interface.
     #[doc(hidden)]
     pub votes: Votes,

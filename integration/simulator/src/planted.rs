@@ -151,6 +151,8 @@ fn seeds(bug: Bug) -> u64 {
         | Bug::UnlistedChunksKept
         | Bug::ClockJumpErases
         | Bug::FenceEndsRewind => BY_SCENARIO,
+        // A hand-over needs two nodes, and a clean stop at the right moment.
+        Bug::HandedVoteKept | Bug::HandedVoteEndsLease => BY_SCENARIO,
         // Only a tenth of all runs have `continue_alone`.
         Bug::ExemptBeforeCommit
         | Bug::ExemptDuringAddition

@@ -19,6 +19,8 @@ pub struct Diagnosis {
     /// Whether `confirm-stopped` is enough for this one of two nodes to serve. A Primary without
     /// `voters` does not set it.
     pub(crate) can_succeed_alone: bool,
+    /// Whether this node is no member, and a promotion would make it one again.
+    pub can_return: bool,
     /// The names that vote. Empty up to 0.4.0, and while the node knows no membership.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) voters: Vec<String>,
@@ -72,6 +74,7 @@ impl Diagnosis {
             ailment: core.ailment.map(|ailment| ailment.to_string()),
             outsiders: core.outsiders.iter().filter_map(named).collect(),
             can_succeed_alone: core.can_succeed_alone,
+            can_return: core.can_return,
             last_host: Some(LastHost::new(core.last_host)),
             partner_connections: None,
             can_push: false,

@@ -178,3 +178,92 @@ fn either_policy_against_drops_keeps_the_vote_with_its_node() {
         assert_eq!(c.peer_view(A, B).membership, Membership::Full);
     }
 }
+
+/// Returns a pair that has stopped, B first, and has started again.
+fn restarted_after_a_hand_over(seed: u64, meanwhile: fn(&mut Cluster)) -> Cluster {
+    let mut c = serving(seed, two());
+    stop(&mut c, B);
+    meanwhile(&mut c);
+    stop(&mut c, A);
+    for node in [A, B] {
+        c.restart(node);
+    }
+    c.run_for(2 * SECOND);
+    c
+}
+
+fn can_return(c: &Cluster, node: usize) -> bool {
+    let replica = c.nodes[node].replica.as_ref().expect("the node runs");
+    replica.diagnosis().can_return
+}
+
+#[test]
+fn either_node_is_promoted_after_both_have_stopped_and_started_again() {
+    for (seed, node) in (0..20).zip([A, B].into_iter().cycle()) {
+        let mut c = restarted_after_a_hand_over(seed, |c| c.must_write(A, 0, 3, 2));
+        assert!(can_return(&c, B) && !can_return(&c, A));
+        c.must_promote(node);
+        c.read_all(node);
+        c.must_write(node, 0, 9, 2);
+        c.until_membership(node, 1 - node, Membership::Full);
+        assert!(!can_return(&c, B));
+        c.conclude();
+    }
+}
+
+#[test]
+fn a_return_by_promotion_loses_nothing_wherever_it_is_cut_short() {
+    for (after_us, lost) in (0..120)
+        .map(|step| step * 250)
+        .zip([A, B].into_iter().cycle())
+    {
+        let mut c = restarted_after_a_hand_over(1, |c| c.must_write(A, 0, 3, 2));
+        c.begin_promote(B, 2 * SECOND);
+        c.run_for(after_us * US);
+        c.crash(lost, POWER);
+        let (survivor, peer) = (1 - lost, node_id(lost));
+        c.run_for(SECOND);
+        // The survivor may go on alone or not, but never without the write.
+        let _ = c.command(survivor, AdminCommand::ConfirmStopped { peer });
+        if c.promote(survivor, 3 * SECOND).is_ok() {
+            c.read_all(survivor);
+            c.must_write(survivor, 0, 9, 2);
+        }
+        c.conclude();
+    }
+}
+
+#[test]
+fn a_node_that_lacks_more_than_the_journal_holds_does_not_return_by_promotion() {
+    let mut c = restarted_after_a_hand_over(2, |c| super::resync::fill_the_journal(c, A));
+    assert!(matches!(
+        c.promote(B, 5 * SECOND),
+        Err(AdminError::NoData(_))
+    ));
+    c.must_promote(A);
+    c.conclude();
+}
+
+/// The planted bugs of the hand-over, each with the scenario that finds it.
+#[cfg(feature = "planted")]
+pub(super) const BUGS: [(replicator::Bug, fn()); 2] = [
+    (
+        replicator::Bug::HandedVoteKept,
+        a_handed_vote_ends_with_a_new_connection_or_a_restart,
+    ),
+    (
+        replicator::Bug::HandedVoteEndsLease,
+        a_handed_vote_shortens_no_lease_on_which_a_service_relies,
+    ),
+];
+
+#[cfg(feature = "planted")]
+#[test]
+fn the_scenarios_find_a_broken_hand_over() {
+    for (bug, scenario) in BUGS {
+        replicator::plant(Some(bug));
+        let is_found = std::panic::catch_unwind(scenario).is_err();
+        replicator::plant(None);
+        assert!(is_found, "{bug:?}");
+    }
+}

@@ -506,7 +506,10 @@ fn scenarios_find_the_planted_bugs_that_are_rare_in_random_runs() {
         .iter()
         .filter(|bug| crate::planted::needs_scenario(**bug))
     {
-        let mut all = missed.iter().chain(&super::last_host::BUGS);
+        let others = super::last_host::BUGS
+            .iter()
+            .chain(&super::handed_vote::BUGS);
+        let mut all = missed.iter().chain(others);
         assert!(all.any(|(listed, _)| listed == bug), "{bug:?}");
     }
     missed.retain(|&(bug, scenario)| {

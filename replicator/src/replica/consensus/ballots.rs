@@ -14,7 +14,7 @@ mod shortfall;
 
 use self::ballot::{Ballot, Next, Phase};
 pub(crate) use self::force::{check_force, witnesses_to_tell};
-pub(crate) use self::promotion::{NOMINATION_MS_MAX, fenced_error, inconsistent_error};
+pub(crate) use self::promotion::{NOMINATION_MS_MAX, can_return, fenced_error, inconsistent_error};
 pub(crate) use self::shortfall::missing_data_advice;
 use super::confirmation::Confirmation;
 use super::primary_tracker::PrimaryTracker;

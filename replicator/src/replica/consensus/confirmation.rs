@@ -101,7 +101,8 @@ impl Confirmation {
 
     /// Gives `node` its vote back, because it has a new connection or has left the config.
     pub(crate) fn cancel<M: Memory>(&mut self, env: &mut Env<M>, node: NodeId) {
-        let stopped = self.stopped.take_if(|stopped| stopped.node == node);
+        let stopped = (self.stopped)
+            .take_if(|it| it.node == node && (it.is_off || !planted!(HandedVoteKept)));
         if stopped.is_some_and(|stopped| stopped.is_off) {
             let name = env.name(node);
             env.warn(format!(

@@ -9,6 +9,7 @@ use crate::env::Env;
 use crate::memory::Memory;
 use crate::meta::config::ClusterConfig;
 use crate::meta::fences::FenceMark;
+use crate::quorum::may_lead;
 use crate::replica::common::local::{is_blank, is_fenced};
 use crate::replica::common::peer::Peer;
 use crate::replica::common::peers::Peers;
@@ -90,11 +91,14 @@ impl VoteRequest {
         let Some(own) = disk.log().config() else {
             return self.is_to_lead && is_blank(disk);
         };
-        // The newer of the two configs decides. Only a member may lead, but any voter may fence.
+        // The newer of the two configs decides. Any voter may fence.
         let reported = peer.report().and_then(|r| r.config.as_ref());
         let newest = reported.filter(|c| c.at > own.at).unwrap_or(own);
         let standing = newest.config.standing(self.incarnation);
-        standing.is_some_and(|s| s.member || !self.is_to_lead && s.counts())
+        match self.is_to_lead {
+            true => may_lead(&newest.config, self.incarnation),
+            false => standing.is_some_and(|s| s.counts()),
+        }
     }
 }
 

@@ -83,7 +83,12 @@ impl<M: Memory> Replica<M> {
         let (now, wait_ns) = (self.env.now(), lease::voter_wait_ns(&self.disk));
         // A Primary need not wait for its own lease, and no node waits for one that is confirmed to
         // be off.
-        let is_exempt = |primary| primary == asker || self.confirmation.covers(primary);
+        let has_vote = || self.confirmation.stopped_incarnation().is_some();
+        let is_exempt = |primary| {
+            primary == asker
+                || self.confirmation.covers(primary)
+                || planted!(HandedVoteEndsLease) && has_vote()
+        };
         let left_ns = match self.role.leader() {
             _ if planted!(NoLeaseWait) => 0,
             Some(_) if asker == self.env.me() => 0,

@@ -2,10 +2,11 @@
 
 use super::Replica;
 use crate::memory::Memory;
+use crate::replica::common::condition::Action;
 use crate::replica::common::configs::Configs;
 use crate::replica::common::local::{is_fenced, journal_floor};
 use crate::replica::common::peer::Peer;
-use crate::replica::consensus::ballots::missing_data_advice;
+use crate::replica::consensus::ballots::{can_return, missing_data_advice};
 use crate::replica::status::{HealthFacts, count_progress};
 use crate::status::ailment::Ailment;
 use crate::types::*;
@@ -198,6 +199,9 @@ impl<M: Memory> Replica<M> {
             } else {
                 self.confirmation.could_replace_vote(&self.disk)
             },
+            can_return: !self.role().has_primary()
+                && can_return(&self.disk, &self.peers)
+                && self.conditions().allow(Action::Lead),
             shares: status.shares().collect(),
             unlisted: unlisted.copied().collect(),
             verifications_ended,

@@ -205,6 +205,12 @@ impl Call {
         if outcome.score == Score::SERVES_NOBODY && plain_quorum_of(report).votes().all <= 2 {
             outcome.score = Score::Keep;
         }
+        let can_return = report.diagnosis.as_ref().is_some_and(|it| it.can_return);
+        if can_return
+            && (outcome.code, outcome.score, outcome.fenced) == (Code::Success, Score::None, false)
+        {
+            outcome.score = Score::RETURNS;
+        }
         let Some((config, node)) = self.site() else {
             return outcome;
         };

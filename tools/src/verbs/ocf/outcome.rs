@@ -41,6 +41,8 @@ impl Score {
     /// An up-to-date Secondary that has quorum but is not connected to all its peers, or a node of
     /// a new disk.
     pub(super) const GOOD: Self = Self::Is(1_000);
+    /// One of two nodes that has to fetch the newest records from the other one first.
+    pub(super) const RETURNS: Self = Self::Is(100);
 }
 
 /// The result of an action.

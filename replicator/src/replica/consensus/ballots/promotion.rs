@@ -1,4 +1,4 @@
-//! Promotion: from the answers of a quorum to the committed epoch record (T1 to T6, D3).
+//! Promotion: from the answers of a quorum to the committed epoch record (T1 to T8, D3).
 
 use arrayvec::ArrayVec;
 
@@ -17,6 +17,7 @@ use crate::replica::common::condition::{Action, Condition, Conditions};
 use crate::replica::common::configs::{Configs, most_members, most_voters};
 use crate::replica::common::fault::Fault;
 use crate::replica::common::peer::Peer;
+use crate::replica::common::peers::Peers;
 use crate::types::*;
 use crate::wire::frame::{Frame, Report};
 use crate::wire::hello::FEATURE_LEVEL;
@@ -248,7 +249,9 @@ impl Ballot {
                             replctl status --all for the next step";
                 return Err(AdminError::NoData(text.into()));
             };
-            reduced_config(cx, &adopted.config, &grants).unwrap_or_else(|| adopted.config.clone())
+            quorum::with_returned(&adopted.config, cx.own.incarnation)
+                .or_else(|| reduced_config(cx, &adopted.config, &grants))
+                .unwrap_or_else(|| adopted.config.clone())
         };
         Ok(Next::Node(Step::BeginTerm(self.epoch, Box::new(config))))
     }
@@ -354,9 +357,10 @@ fn check_win<M: Memory>(cx: &Context<'_, M>, nodes: &[NodeReport]) -> AdminResul
         }
         result => result?,
     }
-    let is_member = newest_config(&voters).is_some_and(|c| c.config.is_member(cx.own.incarnation));
+    let may_lead =
+        newest_config(&voters).is_some_and(|c| quorum::may_lead(&c.config, cx.own.incarnation));
     let text = match cx.conditions.obstacle_to(Action::Lead) {
-        _ if !is_member => {
+        _ if !may_lead => {
             "this node is not a member of the resource: promote another node, then run replctl \
              status there to see how this node can join"
         }
@@ -422,6 +426,21 @@ fn last_common_with<M: Memory>(disk: &Disk<M>, report: &Report) -> Seq {
     let log = disk.log();
     let common = last_common(log.epochs(), log.tail().id, &report.epochs, report.tail);
     common.map_or(disk.committed(), |id| id.seq)
+}
+
+/// Whether the other of two nodes has continued alone, is connected and has no term, and its journal
+/// has all that this node lacks (T8).
+pub(crate) fn can_return<M: Memory>(disk: &Disk<M>, peers: &Peers) -> bool {
+    let configs = Configs::of(disk);
+    let Some(config) = configs.newest_among(peers).map(|c| &c.config) else {
+        return false;
+    };
+    let can_grant = |r: &Report| {
+        config.is_member(r.incarnation)
+            && !(r.primary || r.damaged)
+            && last_common_with(disk, r).next() >= r.journal_floor
+    };
+    peers.reports().any(can_grant) && quorum::with_returned(config, configs.own()).is_some()
 }
 
 /// Checks that the journal with the newest log still has the records that this node lacks.
