@@ -91,7 +91,9 @@ impl<'a> ClusterView<'a> {
             pacemaker: Pacemaker::default(),
         };
         if cluster.has_pacemaker() == Some(true) {
-            cluster.pacemaker = Pacemaker::of(cluster.reports());
+            let serving = cluster.service().serving();
+            let serving = serving.and_then(|name| cluster.report(name));
+            cluster.pacemaker = Pacemaker::of(cluster.reports(), serving);
         }
         let data = cluster.nodes().filter(|node| node.role == NodeRole::Data);
         let hosts = data.filter_map(|node| Host::of(config, cluster.report(&node.name)?));

@@ -3,8 +3,10 @@
 
 pub(super) mod advice;
 
-use super::cluster_view::ClusterView;
-use super::pacemaker_view::Pacemaker;
+use replicator::internal::Ailment;
+
+use super::cluster_view::{ClusterView, outsider};
+use super::pacemaker_view::{Pacemaker, is_stopped_on, seen};
 use super::redundancy::Redundancy;
 use super::words::after;
 use super::{Cause, Stopping, Urgency};
@@ -91,6 +93,13 @@ impl View {
     }
 }
 
+impl NoView {
+    /// Whether Pacemaker has this disk, and does not answer.
+    fn is_fault(&self) -> bool {
+        !matches!(self, Self::NoResource | Self::NoReporter)
+    }
+}
+
 /// Judges the shutdown of a host, given its effect `on_disk`.
 pub(super) fn stop(
     cluster: &ClusterView<'_>,
@@ -103,11 +112,23 @@ pub(super) fn stop(
     };
     let view = match &cluster.pacemaker {
         Pacemaker::Answers(view) => view,
-        Pacemaker::Silent { host, why } if redundancy.is_some() => {
-            return Stopping::Degrades(format!(
-                "{text}; that holds only for the disk, because Pacemaker's view is unknown \
-                 ({host}: {why})"
-            ));
+        Pacemaker::Silent { host, why } if let Some(redundancy) = redundancy => {
+            let unknown = format!("Pacemaker's view is unknown ({host}: {why})");
+            let is_stopped = cluster.report(node).is_some_and(is_stopped_on);
+            // A host without Pacemaker matters only while it serves. No wait starts Pacemaker there.
+            return match (is_stopped, node == redundancy.primary) {
+                (true, true) => Stopping::Never(format!(
+                    "Pacemaker does not run on {node}, so no other host takes its service over"
+                )),
+                (false, _)
+                    if why.is_fault() && !cluster.is_away(node) && !cluster.is_witness(node) =>
+                {
+                    Stopping::NotYet(format!("no host may take its place, because {unknown}"))
+                }
+                _ => Stopping::Degrades(format!(
+                    "{text}; that holds only for the disk, because {unknown}"
+                )),
+            };
         }
         _ => return on_disk,
     };
@@ -214,6 +235,10 @@ fn silence(cluster: &ClusterView<'_>, host: &str, why: &NoView) -> Cause {
             let unit = format!("replicator-pacemaker@{}", cluster.config.resource);
             Advice::run(host, "start that unit", format!("systemctl start {unit}"))
         }
+        NoView::Stopped if cluster.service().serving() == Some(host) => {
+            return Cause::new(Code::PacemakerUnknown, None, Urgency::Fault, text)
+                .with(hand_back(cluster, host));
+        }
         NoView::Stopped => start(host),
         NoView::NoResource => Advice::run(host, "see how to add it", "replctl help pacemaker"),
         NoView::Late | NoView::Other(_) => Advice::run(
@@ -222,7 +247,45 @@ fn silence(cluster: &ClusterView<'_>, host: &str, why: &NoView) -> Cause {
             "systemctl status --no-pager corosync pacemaker",
         ),
     };
-    Cause::new(Code::PacemakerUnknown, None, Urgency::Notice, text).with([step])
+    let urgency = match why.is_fault() {
+        true => Urgency::Fault,
+        false => Urgency::Notice,
+    };
+    Cause::new(Code::PacemakerUnknown, None, urgency, text).with([step])
+}
+
+/// Returns the steps that give Pacemaker a service which runs without it on `host`. A start of
+/// Pacemaker beside that service, or beside a host with older data, would stop it.
+fn hand_back(cluster: &ClusterView<'_>, host: &str) -> Vec<Advice> {
+    let is_outside = |name: &&str| {
+        let why = cluster
+            .report(host)
+            .and_then(|report| outsider(report, name));
+        why == Some(Ailment::LeftOut) || cluster.has_other_history(host, name)
+    };
+    let outside = Vec::from_iter(cluster.names().filter(is_outside));
+    let release =
+        "stop the service if you have started it by hand, and then unmount, detach and demote";
+    if outside.is_empty() {
+        return vec![Advice::manual(host, release), start(host)];
+    }
+    let has_pacemaker = |name: &&&str| {
+        cluster
+            .report(name)
+            .and_then(seen)
+            .is_some_and(|v| v.is_ok())
+    };
+    let text = "keep Pacemaker from this host's older data";
+    let disable = |name: &&str| Advice::run(name, text, "systemctl disable --now pacemaker");
+    let wait = format!(
+        "leave Pacemaker stopped until {} rejoined, and then run replctl status --all again",
+        match outside[..] {
+            [name] => format!("{name} has"),
+            _ => format!("{} have", outside.join(" and ")),
+        }
+    );
+    let steps = outside.iter().filter(has_pacemaker).map(disable);
+    steps.chain([Advice::manual(host, wait)]).collect()
 }
 
 fn start(host: &str) -> Advice {

@@ -10,7 +10,7 @@ pub(super) enum Pacemaker {
     /// Pacemaker does not manage the resource, or no host was asked for its view.
     #[default]
     Unasked,
-    /// No host has a view, and this one gives this reason.
+    /// No host has a view of the service, and this one gives this reason.
     Silent {
         host: String,
         why: NoView,
@@ -18,23 +18,43 @@ pub(super) enum Pacemaker {
     Answers(View),
 }
 
+/// Returns a host's view or its reason, if it was asked.
+pub(super) fn seen(report: &Report) -> Option<Result<View, NoView>> {
+    let facts = report.facts.as_ref().filter(|f| f.has(&PACEMAKER_VIEW))?;
+    Some(facts.get(&PACEMAKER_VIEW).map_err(NoView::from))
+}
+
+pub(super) fn is_stopped_on(report: &Report) -> bool {
+    seen(report) == Some(Err(NoView::Stopped))
+}
+
 impl Pacemaker {
-    /// Chooses the newest view of the partition that has quorum.
-    pub(super) fn of<'a>(reports: impl Iterator<Item = &'a Report>) -> Self {
-        let seen = |report: &Report| {
-            let facts = report.facts.as_ref().filter(|f| f.has(&PACEMAKER_VIEW))?;
-            let view = facts.get(&PACEMAKER_VIEW).map_err(NoView::from);
-            Some((report.node.clone(), view))
-        };
-        let all = reports.filter_map(seen);
+    /// Chooses the newest view of the partition that has quorum. `serving` is the node that serves.
+    pub(super) fn of<'a>(
+        reports: impl Iterator<Item = &'a Report>,
+        serving: Option<&Report>,
+    ) -> Self {
+        let all = reports.filter_map(|report| Some((report.node.clone(), seen(report)?)));
+        // Of several reasons, the one that says most about the whole cluster counts.
         let best = all.max_by_key(|(_, seen)| match seen {
-            Ok(view) => (Some((view.has_quorum, view.version)), true),
-            Err(why) => (None, *why != NoView::NoReporter),
+            Ok(view) => (Some((view.has_quorum, view.version)), 0),
+            Err(NoView::NoResource) => (None, 3),
+            Err(NoView::Late | NoView::Other(_)) => (None, 2),
+            Err(NoView::Stopped) => (None, 1),
+            Err(NoView::NoReporter) => (None, 0),
         });
-        match best {
-            Some((_, Ok(view))) => Self::Answers(view),
-            Some((host, Err(why))) => Self::Silent { host, why },
-            None => Self::Unasked,
+        // After a forced promotion, the service runs by hand, and no other host's Pacemaker sees it.
+        let by_hand = serving.filter(|report| is_stopped_on(report));
+        match (best, by_hand.map(|report| report.node.clone())) {
+            (Some((_, Ok(view))), Some(host)) if view.promoted.as_ref() != Some(&host) => {
+                let why = NoView::Stopped;
+                Self::Silent { host, why }
+            }
+            (Some((_, Ok(view))), _) => Self::Answers(view),
+            (Some((_, Err(why @ NoView::Stopped))), Some(host)) | (Some((host, Err(why))), _) => {
+                Self::Silent { host, why }
+            }
+            (None, _) => Self::Unasked,
         }
     }
 

@@ -8,6 +8,9 @@ use super::{Decision, Message, Watcher};
 use crate::admin::{Cause, Code, Health};
 use crate::control::common::news::Sample;
 
+/// How long Pacemaker may be silent without an alert. A restart with its election takes less.
+const PACEMAKER_RESTART: Duration = Duration::from_secs(60);
+
 #[derive(Debug, Default)]
 pub(super) struct Verdicts {
     watcher: Watcher,
@@ -54,6 +57,14 @@ impl Verdicts {
             verdict.health
         } else {
             Health::Ok
+        };
+        let is_silence = |cause: &Cause| cause.is(Code::PacemakerUnknown);
+        let may_restart =
+            !is_worse && !news.is_empty() && verdict.faults().filter(is_new).all(is_silence);
+        let after = if may_restart {
+            after.max(PACEMAKER_RESTART)
+        } else {
+            after
         };
         // Only a later query can show that a state has lasted.
         let Decision::Deliver(before) = self.watcher.observe(health, news, sample.at, after) else {
@@ -137,6 +148,21 @@ mod tests {
             lasting(&mut verdicts, &Scene::new("abx"), &[]).unwrap(),
             "pbx is ok, was degraded"
         );
+    }
+
+    #[test]
+    fn pacemaker_s_silence_is_notified_only_if_it_outlasts_a_restart() {
+        let (mut verdicts, mut scene) = (Verdicts::default(), Scene::new("abc"));
+        assert_eq!(lasting(&mut verdicts, &scene, &[]), None);
+        let facts = scene.report("a").facts.get_or_insert_default();
+        facts.set_pacemaker_view(Err(crate::admin::facts::pacemaker::NoView::Stopped));
+        assert_eq!(lasting(&mut verdicts, &scene, &[]), None);
+        let later = Sample {
+            at: Instant::now() + PACEMAKER_RESTART,
+            verdict: scene.verdict(),
+            is_blind: false,
+        };
+        assert!(verdicts.observe("pbx", &later, &[], AFTER).is_some());
     }
 
     #[test]

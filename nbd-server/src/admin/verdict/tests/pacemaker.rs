@@ -133,13 +133,56 @@ fn the_newest_view_with_quorum_counts() {
 }
 
 #[test]
-fn without_a_view_only_the_disk_is_promised() {
-    let mut scene = Scene::new("abc");
-    tell(&mut scene, "a", Err(NoView::Late));
-    let verdict = scene.verdict();
-    assert_eq!(verdict.health, Health::Ok);
-    assert!(verdict.text.starts_with("a serves the disk;") && verdict.text.contains(LATE));
-    assert!(matches!(verdict.stop_of("a"), Stopping::Degrades(text) if text.contains(LATE)));
+fn without_an_answer_of_pacemaker_nothing_is_ok_and_only_a_stopped_one_saves_the_wait() {
+    for (why, health, stops) in [
+        (NoView::Late, Health::Degraded, ["NotYet", "NotYet"]),
+        (NoView::Stopped, Health::Degraded, ["Never", "Degrades"]),
+        (NoView::NoResource, Health::Ok, ["Degrades", "Degrades"]),
+    ] {
+        let mut scene = Scene::new("abc");
+        for host in ["a", "b", "c"] {
+            tell(&mut scene, host, Err(why.clone()));
+        }
+        let verdict = scene.verdict();
+        assert_eq!(verdict.health, health, "{why}");
+        assert!(verdict.text.starts_with("a serves the disk;"));
+        assert!(verdict.text.contains(&why.to_string()));
+        for (host, stop) in ["a", "b"].into_iter().zip(stops) {
+            let found = format!("{:?}", verdict.stop_of(host));
+            assert!(found.starts_with(stop), "{why} on {host}: {found}");
+        }
+    }
+}
+
+#[test]
+fn a_service_that_runs_by_hand_after_a_forced_promotion_is_not_down() {
+    let mut scene = Scene::new("ab");
+    let stale = View {
+        missing: vec!["asterisk".into()],
+        promoted: None,
+        ..view(None, &[])
+    };
+    tell(&mut scene, "a", Err(NoView::Stopped));
+    tell(&mut scene, "b", Ok(stale));
+    let steps = |scene: &Scene| {
+        let verdict = scene.verdict();
+        assert_eq!(verdict.health, Health::Degraded);
+        let mut causes = verdict.causes.into_iter();
+        let cause = causes.find(|cause| cause.is(Code::PacemakerUnknown));
+        Vec::from_iter(
+            cause
+                .unwrap()
+                .advice
+                .into_iter()
+                .filter_map(|step| step.command),
+        )
+    };
+    assert_eq!(steps(&scene), ["systemctl start pacemaker"]);
+    scene.cut("a", "b");
+    scene
+        .diagnosis("a")
+        .set_outsider("b", replicator::internal::Ailment::OtherHistory);
+    assert_eq!(steps(&scene), ["systemctl disable --now pacemaker"]);
 }
 
 #[test]
