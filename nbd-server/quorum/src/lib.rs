@@ -12,6 +12,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod fence_agents;
 pub mod power_fence;
 
 use replicator::internal::Share;

@@ -48,7 +48,7 @@ pub struct Success {
 pub trait Surroundings {
     /// Whether the partner's `repld` answers now.
     fn partner_answers(&mut self) -> bool;
-    /// Whether each fence of the partner that succeeds has cut its power.
+    /// Whether each fence of the partner that succeeds has ended its host.
     fn has_power_fence(&mut self) -> bool;
     /// Whether Pacemaker has quorum, and manages the disk.
     fn is_in_control(&mut self) -> bool;

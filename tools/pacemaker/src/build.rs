@@ -163,10 +163,16 @@ pub(crate) fn allowed_on(id: &str, resource: &str, node: &str) -> Element {
     Element::new("rsc_location", &attributes)
 }
 
-/// Keeps `resource` and its probes from a node that has no data.
-pub(crate) fn never_on(id: &str, resource: &str, node: &str) -> Element {
+/// Keeps `resource` from a node.
+pub(crate) fn ban(id: &str, resource: &str, node: &str) -> Element {
     let mut ban = allowed_on(id, resource, node);
     ban.set("score", "-INFINITY");
+    ban
+}
+
+/// Keeps `resource` and its probes from a node that has no data.
+pub(crate) fn never_on(id: &str, resource: &str, node: &str) -> Element {
+    let mut ban = ban(id, resource, node);
     ban.set("resource-discovery", "never");
     ban
 }

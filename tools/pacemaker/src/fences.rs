@@ -136,63 +136,29 @@ fn has_executor(cib: &Element, device: &Element, target: &str) -> bool {
     others.peek().is_none() || others.any(|node| ban(cib, device, node).is_none())
 }
 
-/// Whether a power fence or a watchdog can stop this node.
+/// Whether a device or a watchdog keeps this node from running resources. That is enough where a
+/// majority protects the disk. Two hosts need more, which [`crate::power`] judges.
 pub(crate) fn can_stop(cib: &Element, node: &str) -> bool {
     let mut devices = devices_for(cib, node).into_iter();
-    table::has_watchdog(cib) || devices.any(|device| cuts_power(cib, device))
+    table::has_watchdog(cib) || devices.any(|device| stops_resources(cib, device))
 }
 
-pub(crate) fn cuts_power(cib: &Element, device: &Element) -> bool {
+pub(crate) fn stops_resources(cib: &Element, device: &Element) -> bool {
     !is_fabric(cib, device) && !POWERLESS_AGENTS.contains(&device.get("type"))
 }
 
 /// Returns the fencing levels of a node. A level for a pattern or an attribute has no target, and is
 /// taken to cover all nodes.
-fn levels_of<'a>(cib: &'a Element, node: &str) -> Vec<&'a Element> {
+pub(crate) fn levels_of<'a>(cib: &'a Element, node: &str) -> Vec<&'a Element> {
     let all = cib.section("fencing-topology").iter();
     let levels = all.filter(|e| e.tag == "fencing-level");
     Vec::from_iter(levels.filter(|e| ["", node].contains(&e.get("target"))))
-}
-
-/// Returns the ids of devices with which a fence of `node` can succeed while that host keeps
-/// running. Pacemaker's history does not say which device a fence has used.
-pub(crate) fn substitute_for_power<'a>(cib: &'a Element, node: &str) -> Option<&'a str> {
-    let levels = levels_of(cib, node);
-    let leaves_power = |level: &&&Element| {
-        // The device "watchdog" needs no resource.
-        !level.get("devices").split(',').any(|id| id == "watchdog")
-            && !devices_of(cib, level).iter().any(|e| cuts_power(cib, e))
-    };
-    if let Some(level) = levels.iter().find(leaves_power) {
-        return Some(level.get("devices"));
-    }
-    // If a pattern does not match, Pacemaker uses any one device.
-    let has_own_levels = levels.iter().any(|level| level.get("target") == node);
-    let mut devices = devices_for(cib, node).into_iter();
-    let found = devices.find(|device| !has_own_levels && !cuts_power(cib, device));
-    found.map(Element::id)
-}
-
-/// Whether Pacemaker fences this node, and each success means that its power was cut (F5).
-pub(crate) fn always_cuts_power(cib: &Element, node: &str) -> bool {
-    table::is_fencing_on(cib) && can_stop(cib, node) && substitute_for_power(cib, node).is_none()
 }
 
 /// Whether a fenced host stays off, instead of booting again.
 pub(crate) fn switches_off(cib: &Element) -> bool {
     let action = table::FENCE_ACTION.property(cib);
     action.is_some_and(|(_, value)| value != table::FENCE_ACTION.value)
-}
-
-/// Whether a device waits before it fences, by its own setting.
-pub(crate) fn has_delayed_device(cib: &Element) -> bool {
-    let waits = |device: &Element| {
-        let names = ["pcmk_delay_base", "pcmk_delay_max", "delay"].into_iter();
-        let mut delays = names.filter_map(|name| parameter(device, name));
-        // A delay for each host, such as `a:0s;b:10s`, is no duration.
-        delays.any(|delay| cib::seconds(delay) != Some(0))
-    };
-    others(cib).any(waits)
 }
 
 /// Whether Pacemaker delays the fence of the host whose resources have the higher priority.

@@ -1,6 +1,7 @@
 //! Puts the whole configuration of one service together.
 
 mod cluster;
+mod extension;
 
 use nbd_server::internal::config::VirtualAddress;
 
@@ -12,6 +13,7 @@ use crate::xml::Element;
 
 /// The resource whose ids have no suffix.
 const USUAL_RESOURCE: &str = "pbx";
+pub(crate) const NO_MOUNT: &str = "a new service needs a volume: add --mount VOLUME=DIR";
 
 #[derive(Default)]
 pub(crate) struct Layout {
@@ -37,8 +39,6 @@ pub(crate) struct Layout {
     pub(crate) names: Names,
     /// The cluster's present configuration, [`cib::resolved`].
     pub(crate) cluster: Element,
-    /// The ids in it that already belong to this disk.
-    pub(crate) own_ids: Vec<String>,
 }
 
 pub(crate) struct Mount {
@@ -55,14 +55,18 @@ struct Ids<'a> {
     taken: Vec<String>,
 }
 
-impl Ids<'_> {
+impl<'a> Ids<'a> {
+    fn new(layout: &'a Layout) -> Self {
+        let taken = Vec::new();
+        Self { layout, taken }
+    }
+
     fn exact(&mut self, name: &str) -> String {
         let mut name = name.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-', "_");
         if !name.starts_with(|c: char| c.is_ascii_alphabetic()) {
             name.insert_str(0, "p_");
         }
-        let is_foreign =
-            |id: &str| cib::has_id(&self.layout.cluster, id) && !self.layout.is_own(id);
+        let is_foreign = |id: &str| cib::has_id(&self.layout.cluster, id);
         let id = build::free_id(&name, |id| {
             self.taken.iter().any(|own| own == id)
                 || is_foreign(id)
@@ -83,10 +87,7 @@ impl Ids<'_> {
 impl Layout {
     /// Returns the element `configuration`, with all that the cluster lacks.
     pub(crate) fn configuration(&self) -> Element {
-        let mut ids = Ids {
-            layout: self,
-            taken: Vec::new(),
-        };
+        let mut ids = Ids::new(self);
         let (mut fence, mut unfencing, mut reset) = (None, None, None);
         if self.needs_fence() {
             fence = Some(build::fence(
@@ -110,6 +111,7 @@ impl Layout {
         for top in reset.iter().chain([&clone, &group]) {
             constraints.extend(self.locations(&mut ids, top.id(), &self.other_nodes));
         }
+        constraints.extend(self.bans_from_targets(&mut ids));
 
         let tops = [fence, reset, Some(clone), Some(group)]
             .into_iter()
@@ -161,65 +163,46 @@ impl Layout {
             .with(set(META, &id, &meta))
     }
 
-    fn group(&self, ids: &mut Ids<'_>) -> Element {
-        let (id, mut members) = (ids.exact(&format!("g_{}", self.resource)), Vec::new());
-        for (index, mount) in self.mounts.iter().enumerate() {
-            let mut id = |kind: &str| match index {
-                0 => ids.of(kind),
-                _ => ids.of(&format!("{kind}_{}", mount.volume)),
-            };
-            let device = ("device", mount.device.clone());
-            let mut nbd = vec![
-                ("volume", mount.volume.clone()),
-                device.clone(),
-                ("socket", self.socket.clone()),
-            ];
-            nbd.extend(
-                mount
-                    .block_bytes
-                    .map(|bytes| ("block_size", bytes.to_string())),
-            );
-            members.push(primitive(
-                &id("disk"),
-                "ocf:replicator:nbd",
-                &nbd,
-                table::DEVICE,
-            ));
-            let files = [
-                device,
-                ("directory", mount.directory.clone()),
-                ("fstype", self.fs_type.clone()),
-            ];
-            members.push(primitive(
+    /// Returns the device and the file system of a mount. With `is_further`, their ids name the volume.
+    fn mount_members(&self, ids: &mut Ids<'_>, mount: &Mount, is_further: bool) -> [Element; 2] {
+        let mut id = |kind: &str| match is_further {
+            false => ids.of(kind),
+            true => ids.of(&format!("{kind}_{}", mount.volume)),
+        };
+        let device = ("device", mount.device.clone());
+        let mut nbd = vec![
+            ("volume", mount.volume.clone()),
+            device.clone(),
+            ("socket", self.socket.clone()),
+        ];
+        let block_bytes = mount.block_bytes.map(|bytes| bytes.to_string());
+        nbd.extend(block_bytes.map(|bytes| ("block_size", bytes)));
+        let files = [
+            device,
+            ("directory", mount.directory.clone()),
+            ("fstype", self.fs_type.clone()),
+        ];
+        [
+            primitive(&id("disk"), "ocf:replicator:nbd", &nbd, table::DEVICE),
+            primitive(
                 &id("files"),
                 "ocf:heartbeat:Filesystem",
                 &files,
                 table::FILE_SYSTEM,
-            ));
+            ),
+        ]
+    }
+
+    fn group(&self, ids: &mut Ids<'_>) -> Element {
+        let (id, mut members) = (ids.exact(&format!("g_{}", self.resource)), Vec::new());
+        for (index, mount) in self.mounts.iter().enumerate() {
+            members.extend(self.mount_members(ids, mount, index > 0));
         }
-        for address in &self.addresses {
-            let values = [
-                ("ip", address.ip.to_string()),
-                ("cidr_netmask", address.prefix_bits.to_string()),
-            ];
-            members.push(primitive(
-                &ids.of("address"),
-                "ocf:heartbeat:IPaddr2",
-                &values,
-                table::ADDRESS,
-            ));
-        }
+        members.extend(self.addresses.iter().map(|one| address(ids, *one)));
         for address in self.sources() {
             members.push(build::source(&ids.of("source"), &address.ip.to_string()));
         }
-        for unit in &self.units {
-            members.push(primitive(
-                &ids.exact(unit),
-                &format!("systemd:{unit}"),
-                &[],
-                table::UNIT,
-            ));
-        }
+        members.extend(self.units.iter().map(|name| unit(ids, name)));
         let meta = set(META, &id, &settings(Place::Group));
         Element::new("group", &[("id", &id)])
             .with(members)
@@ -240,6 +223,28 @@ impl Layout {
         }
         sources
     }
+}
+
+fn address(ids: &mut Ids<'_>, address: VirtualAddress) -> Element {
+    let values = [
+        ("ip", address.ip.to_string()),
+        ("cidr_netmask", address.prefix_bits.to_string()),
+    ];
+    primitive(
+        &ids.of("address"),
+        "ocf:heartbeat:IPaddr2",
+        &values,
+        table::ADDRESS,
+    )
+}
+
+fn unit(ids: &mut Ids<'_>, name: &str) -> Element {
+    primitive(
+        &ids.exact(name),
+        &format!("systemd:{name}"),
+        &[],
+        table::UNIT,
+    )
 }
 
 #[cfg(test)]

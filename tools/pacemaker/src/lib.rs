@@ -1,7 +1,7 @@
 //! All code that reads or writes Pacemaker's configuration, the CIB.
 //!
 //! - [`xml`] and [`cib`] read it, and [`graph`] follows its groups and constraints.
-//! - [`fences`] finds out what its fence devices do.
+//! - [`fences`] finds out what its fence devices do, and [`power`] whether they end a host.
 //! - [`table`] has the advised settings, and [`build`] makes elements of them.
 //! - [`layout`] puts a whole configuration together, and [`shells`] words it for crmsh and pcs.
 //! - [`rules`] judges any configuration by the table, and [`from_drbd`] converts that of DRBD.
@@ -28,6 +28,7 @@ pub mod host;
 mod layout;
 mod needs;
 pub mod partner;
+mod power;
 pub mod reporter;
 pub mod rules;
 mod shells;

@@ -1,5 +1,5 @@
 //! The part of `ocf:replicator:volume` for two voters: tells `repld` of a power fence of the other
-//! host, and requests one (F5 to F7). `quorum::power_fence` has the decisions.
+//! host, and requests one (F5 to F8). `quorum::power_fence` has the decisions.
 
 mod history;
 
@@ -23,7 +23,7 @@ use crate::cibadmin::Cib;
 use crate::graph::Graph;
 use crate::votes::{self, Votes};
 use crate::xml::Element;
-use crate::{cib, fences, host};
+use crate::{cib, fences, host, power};
 
 /// The time for each of Pacemaker's tools. Several must fit into a monitor of 10 s.
 const TOOL_LIMIT: Duration = Duration::from_secs(2);
@@ -46,6 +46,12 @@ pub struct Pair<'a> {
 fn has_failed_disk(status: &Status) -> bool {
     let mut volumes = status.volumes.iter();
     volumes.any(|volume| volume.disk_state == DiskState::Failed)
+}
+
+/// Whether the other host was promoted by force. It then has the data that counts, and may serve
+/// without Pacemaker (F8).
+fn is_superseded(report: &Report) -> bool {
+    report.votes.superseded_by.is_some()
 }
 
 /// Starts a program that outlives the agent's action.
@@ -75,6 +81,7 @@ impl<'a> Pair<'a> {
     pub fn can_take_over(&mut self) -> bool {
         let is_whole = |disk| matches!(disk, DiskState::Consistent | DiskState::UpToDate);
         self.partner.is_replaceable
+            && !is_superseded(self.report)
             && self.report.fenced != Some(true)
             && self.report.volumes.iter().all(|v| is_whole(v.disk_state))
             && self.has_power_fence()
@@ -122,7 +129,7 @@ impl<'a> Pair<'a> {
             return false;
         };
         // An admin's `replctl disconnect` on this host is no reason for a fence.
-        if peer.connection == Connection::StandAlone {
+        if peer.connection == Connection::StandAlone || is_superseded(report) {
             return false;
         }
         let lacks_vote = report.quorum == Some(false);
@@ -181,7 +188,7 @@ impl Surroundings for Pair<'_> {
 
     fn has_power_fence(&mut self) -> bool {
         self.cluster()
-            .is_some_and(|(cib, partner)| fences::always_cuts_power(cib, &partner))
+            .is_some_and(|(cib, partner)| power::always_ends(cib, &partner))
     }
 
     fn is_in_control(&mut self) -> bool {
@@ -214,6 +221,7 @@ fn is_held_back(config: &Config, report: &Report) -> bool {
     config.nodes.len() == 2
         && quorum.votes().all == 1
         && quorum.is_voter(&report.node)
+        && !is_superseded(report)
         && Votes::ask(TOOL_LIMIT).is_ok_and(|votes| votes.waits_for_absent())
 }
 
@@ -244,8 +252,7 @@ pub fn end_wait(config: &Config, node: &Node) -> Result<(), Failure> {
     let cib = cib::resolved(&Cib::LIVE.with_status(TOOL_LIMIT)?);
     let may_fence = |graph: &Graph<'_>| {
         let hosts = host::data_hosts(config, &cib);
-        let is_fit =
-            |host: &String| fences::always_cuts_power(&cib, host) && is_managed(graph, host);
+        let is_fit = |host: &String| power::always_ends(&cib, host) && is_managed(graph, host);
         has_only_our_service(graph) && hosts.iter().all(is_fit)
     };
     match host::graph(config, &cib).is_some_and(|graph| may_fence(&graph)) && is_alone() {

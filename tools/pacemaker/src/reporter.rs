@@ -205,6 +205,11 @@ pub fn serve(config: &Config, node: &Node) -> Result<(), Failure> {
             true => reporter.look(config, &node.name),
             false => Err(NoView::NoResource),
         };
+        // A silent Pacemaker is a fault only if its stored configuration has this very disk.
+        let view = view.map_err(|why| match host::manages(config, node) {
+            true => why,
+            false => NoView::NoResource,
+        });
         let answer = serde_json::to_vec(&view).expect("a view has only text as keys");
         for mut client in clients {
             // A client may have given up.

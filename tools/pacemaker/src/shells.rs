@@ -66,10 +66,36 @@ fn statement(head: &str, parts: &[Vec<String>]) -> String {
     lines.join(" \\\n") + "\n"
 }
 
+/// Whether a group only names this member, which the cluster has already.
+fn is_present(member: &Element) -> bool {
+    member.tag == "primitive" && member.get("type").is_empty()
+}
+
+/// Whether [`crm`] can state a group of the cluster again without losing any of its settings.
+pub(crate) fn can_restate(group: &Element) -> bool {
+    let is_simple = |pair: &Element| pair.tag == "nvpair" && is_plain(pair.get("value"));
+    let mut sets = group.children.iter().filter(|e| e.tag != "primitive");
+    let is_meta = |set: &Element| set.tag == META && set.children.iter().all(is_simple);
+    group.get("description").is_empty() && sets.next().is_none_or(is_meta) && sets.next().is_none()
+}
+
+/// Returns the pcs commands that put the new members into a group of the cluster.
+fn insertions(group: &Element) -> Vec<String> {
+    let members = Vec::from_iter(cib::primitives(group));
+    let insert = |(at, member): (usize, &&Element)| {
+        let next = members[at..].iter().find(|e| is_present(e));
+        let place = next.map_or(String::new(), |e| format!(" --before {}", e.id()));
+        let command = format!("resource group add {} {}{place}", group.id(), member.id());
+        (!is_present(member)).then_some(command)
+    };
+    members.iter().enumerate().filter_map(insert).collect()
+}
+
 /// Returns the elements that get a statement, each after those that it names.
 fn in_order(configuration: &Element) -> impl Iterator<Item = &Element> {
     let tops = configuration.section("resources").iter();
     let resources = tops.flat_map(|top| top.children.iter().chain([top]));
+    let resources = resources.filter(|e| !is_present(e));
     resources.chain(configuration.section("constraints")).chain(
         configuration
             .children
@@ -161,6 +187,9 @@ pub(crate) fn pcs(configuration: &Element, cluster: &Element, version: [u32; 3])
                 )
             }
             "clone" => with_meta(format!("resource clone {} {id}", members(e))),
+            "group" if e.children.iter().any(is_present) => {
+                insertions(e).iter().map(|line| run(line, &[])).collect()
+            }
             "group" => with_meta(format!("resource group add {id} {}", members(e))),
             "rsc_colocation" => run(
                 &format!("constraint colocation add {resource} with Promoted {with} id={id}"),

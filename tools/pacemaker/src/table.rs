@@ -238,6 +238,8 @@ pub(crate) const FENCE_ACTION: Setting =
 /// With these two, the standby of two hosts waits before it fences the host that serves. The delay
 /// must outlast a power-off by the other side.
 pub(crate) const RACE_DELAY: Setting = setting(Place::Property, "priority-fencing-delay", "10s");
+/// After ten failed fences, Pacemaker tries the next one only when this time has passed.
+pub(crate) const RECHECK: Setting = setting(Place::Property, "cluster-recheck-interval", "60s");
 pub(crate) const PRIORITY: Setting = setting(Place::Clone, "priority", "1");
 
 pub(crate) const SETTINGS: [Setting; 12] = [
@@ -266,7 +268,7 @@ pub(crate) const SETTINGS: [Setting; 12] = [
             "Pacemaker exits on a fenced host, and leaves its address up",
         ),
     setting(Place::Property, "dc-deadtime", "2s"),
-    setting(Place::Property, "cluster-recheck-interval", "60s"),
+    RECHECK,
 ];
 
 /// Describes the change of a setting that applies to the whole cluster.

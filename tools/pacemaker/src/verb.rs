@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};
+use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use nbd_server::config::{Config, Node, NodeRole};
@@ -10,28 +11,32 @@ use nbd_server::internal::config::VirtualAddress;
 use procfs::net::RouteEntry;
 use repl_base::Failure;
 use repl_base::nodes::queries::reports_of;
-use repl_base::system::programs::{ask, is_in_path, require};
+use repl_base::system::blkid;
+use repl_base::system::programs::{ask, is_in_path, poll, require};
 use repl_base::system::systemd::{self, Property};
 use repl_base::ui::output::print;
 use repl_volume::attach;
 
 use crate::cibadmin::Cib;
-use crate::graph::device_of;
-use crate::layout::{Layout, Mount};
+use crate::graph::{Graph, device_of};
+use crate::layout::{Layout, Mount, NO_MOUNT};
 use crate::rules::pair;
 use crate::table::Names;
 use crate::xml::Element;
-use crate::{build, cib, host, shells};
+use crate::{cib, host, shells};
 
 /// The first version with `multiple-active=stop_unexpected`.
 const VERSION_MIN: [u32; 3] = [2, 1, 3];
 /// The starts of the names of units that cannot move with the service.
 const CLUSTER_UNITS: [&str; 4] = ["repld@", "replicator-", "pacemaker", "corosync"];
+/// How long a new file system may take to reach the store, and the pause between two looks at that.
+const WRITE_BACK_WAIT: Duration = Duration::from_secs(10);
+const STORE_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
 pub struct PacemakerArgs {
     /// A volume and its mount point; repeat for more
-    #[arg(long, value_name = "VOLUME=DIR", required = true, value_parser = mount)]
+    #[arg(long, value_name = "VOLUME=DIR", value_parser = mount)]
     mount: Vec<(String, String)>,
     /// A virtual address; repeat for more
     #[arg(long, value_name = "IP/PREFIX", value_parser = address)]
@@ -227,46 +232,65 @@ fn other_nodes(config: &Config, live: &Element) -> Result<Vec<String>, Failure> 
     Ok(nodes)
 }
 
-/// Returns the ids of the resources and constraints that Pacemaker already has for this disk.
-fn own_ids(config: &Config, repld_unit: Option<&str>, live: &Element) -> Vec<String> {
-    let Some(graph) = host::graph(config, live) else {
-        return Vec::new();
-    };
-    let reset = repld_unit.map(build::reset_unit);
-    let resets = cib::primitives(live).filter(|e| Some(e.get("type")) == reset.as_deref());
-    let all = graph
-        .service()
-        .into_iter()
-        .chain([graph.volume])
-        .chain(graph.fence)
-        .chain(resets);
-    let mut ids = Vec::from_iter(all.flat_map(|e| cib::lineage(live, e)).map(Element::id));
-    let constraints = live.section("constraints").iter();
-    let constraints = Vec::from_iter(constraints.filter(|e| ids.contains(&e.get("rsc"))));
-    ids.extend(constraints.into_iter().map(Element::id));
-    ids.into_iter().map(str::to_owned).collect()
+/// Returns the configuration for a cluster that lacks the disk, and prints its warnings.
+fn first_configuration(layout: &Layout) -> Result<Element, Failure> {
+    if layout.mounts.is_empty() {
+        return Err(Failure::Usage(NO_MOUNT.to_owned()));
+    }
+    let lack = pair::lack_of_power_fence(&layout.cluster, &layout.hosts);
+    if let Some(lack) = lack.filter(|_| layout.is_pair) {
+        return refuse(format!("{}; see guides/pacemaker.md", lack.words()));
+    }
+    let new = layout.configuration();
+    layout.conflict(&new).map_or(Ok(()), refuse)?;
+    for warning in layout.warnings(&new) {
+        eprintln!("replctl: warning: {warning}");
+    }
+    Ok(new)
 }
 
-/// Refuses a configuration whose load would run the disk, or a part of the service, twice.
-fn check_load(config: &Config, layout: &Layout, new: &Element) -> Result<(), Failure> {
-    let present = host::graph(config, &layout.cluster).map(|graph| graph.volume.id());
-    if let Some(id) = present.filter(|id| !cib::has_id(new, id)) {
+/// Returns what the service of `graph` lacks, and prints the effect on it.
+fn extension(
+    (config, node): (&Config, &Node),
+    layout: &Layout,
+    graph: &Graph<'_>,
+    shell: Shell,
+) -> Result<Element, Failure> {
+    let new = layout.extension(graph).or_else(refuse)?;
+    layout.conflict(&new).map_or(Ok(()), refuse)?;
+    let mut groups = new.section("resources").iter();
+    if let Some(group) = groups.find(|e| shell == Shell::Crm && !shells::can_restate(e)) {
         return refuse(format!(
-            "Pacemaker already runs this disk as {id}: run replctl check for what that \
-             configuration lacks"
+            "a file for crmsh would replace the settings of {}: add --shell pcs",
+            group.id()
         ));
     }
-    if let Some(conflict) = layout.conflict(new) {
-        return refuse(conflict);
+    // A member that cannot start keeps all later ones down, on every host.
+    for mount in layout.new_mounts(graph).or_else(refuse)? {
+        for volume in config.volumes.iter().filter(|v| v.name == mount.volume) {
+            require_file_system(&volume.name, &node.store_path(volume), &layout.fs_type)?;
+        }
     }
-    if present.is_some() {
-        eprintln!(
-            "replctl: warning: Pacemaker already runs this disk. Compare before you load: a \
-             changed resource restarts, a stopped one can start, and one that is missing here \
-             leaves the group"
-        );
+    let restarted = layout.restarted(&new).join(", ");
+    if !restarted.is_empty() {
+        eprintln!("replctl: warning: the load restarts {restarted}, which ends the calls");
     }
-    Ok(())
+    Ok(new)
+}
+
+fn require_file_system(volume: &str, store: &Path, fs_type: &str) -> Result<(), Failure> {
+    let has_it = |found: &Result<Option<String>, Failure>| matches!(found, Ok(Some(kind)) if kind == fs_type);
+    let look = || blkid::kind(store);
+    match poll(WRITE_BACK_WAIT, STORE_PAUSE, look, has_it)? {
+        Some(kind) if kind == fs_type => Ok(()),
+        Some(kind) => refuse(format!(
+            "the volume {volume} has {kind}, and not {fs_type}: give its type with --fs-type"
+        )),
+        None => refuse(format!(
+            "the volume {volume} has no file system, so the service could not start: create one \
+             first, as guides/pacemaker.md shows"
+        )),
+    }
 }
 
 /// Warns of units that Pacemaker could not start or watch.
@@ -293,13 +317,18 @@ fn is_local(ip: IpAddr, routes: &[RouteEntry]) -> bool {
     direct.any(|route| ip & route.mask == route.destination && ip != route.destination)
 }
 
-/// Pacemaker's first start demotes a Primary that it has not promoted.
-fn warn_of_clients(config: &Config, node: &Node) {
+/// Pacemaker's first start demotes a Primary that it has not promoted, and its devices take their
+/// volumes over.
+fn warn_of_clients(config: &Config, node: &Node, graph: Option<&Graph<'_>>) {
+    let devices = graph.iter().flat_map(|graph| &graph.devices);
+    let managed = Vec::from_iter(devices.filter_map(|e| cib::parameter(e, "volume")));
+    let demote = graph.map_or(", and run replctl demote there", |_| "");
     for report in reports_of(config, node, &config.nodes) {
-        for volume in report.volumes.iter().filter(|v| v.nbd_clients > Some(0)) {
+        let in_use = report.volumes.iter().filter(|v| v.nbd_clients > Some(0));
+        for volume in in_use.filter(|v| !managed.contains(&v.name.as_str())) {
             eprintln!(
                 "replctl: warning: {} is in use on {}, and the load can fail its I/O: first \
-                 unmount and detach it, and run replctl demote there",
+                 unmount and detach it{demote}",
                 volume.name, report.node
             );
         }
@@ -323,10 +352,6 @@ pub fn run(config: &Config, node: &Node, args: &PacemakerArgs) -> Result<(), Fai
         );
     }
     let live = cib::resolved(&live.unwrap_or_default());
-    let (hosts, is_pair) = (host::data_hosts(config, &live), config.nodes.len() == 2);
-    if let Some(lack) = pair::lack_of_power_fence(&live, &hosts).filter(|_| is_pair) {
-        return refuse(format!("{}; see guides/pacemaker.md", lack.words()));
-    }
     let plain = |path: String| word(&path).or_else(|why| refuse(format!("{path}: {why}")));
     let routes =
         procfs::net::route().or_else(|e| refuse(format!("cannot read the routes: {e}")))?;
@@ -337,29 +362,34 @@ pub fn run(config: &Config, node: &Node, args: &PacemakerArgs) -> Result<(), Fai
         let mut ours = config.nodes.iter();
         ours.all(|n| n.name != **name && cib::node_named(&live, &n.name).as_ref() != Some(name))
     };
-    let repld_unit = systemd::repld_unit(config);
     let layout = Layout {
         resource: config.resource.clone(),
         config_file: plain(host::config_file(config))?,
-        own_ids: own_ids(config, repld_unit.as_deref(), &live),
-        repld_unit,
+        repld_unit: systemd::repld_unit(config),
         socket: plain(node.nbd_socket().display().to_string())?,
         mounts: mounts(config, node, args, &live),
         fs_type: args.fs_type.clone(),
         addresses: args.address.clone(),
         units: args.unit.clone(),
-        hosts: all_plain(hosts)?,
-        is_pair,
+        hosts: all_plain(host::data_hosts(config, &live))?,
+        is_pair: config.nodes.len() == 2,
         strangers: other_nodes.iter().filter(is_stranger).cloned().collect(),
         other_nodes,
         renamed: all_plain(host::renamed(config, &live))?,
         names: Names::of(version),
         cluster: live,
     };
-    let (live, configuration) = (&layout.cluster, layout.configuration());
-    check_load(config, &layout, &configuration)?;
-    for warning in layout.warnings(&configuration) {
-        eprintln!("replctl: warning: {warning}");
+    let has_only_pcs = is_in_path("pcs") && !is_in_path("crm");
+    let shell = args.shell.or(has_only_pcs.then_some(Shell::Pcs));
+    let (live, shell) = (&layout.cluster, shell.unwrap_or(Shell::Crm));
+    let graph = host::graph(config, live);
+    let configuration = match &graph {
+        Some(graph) => extension((config, node), &layout, graph, shell)?,
+        None => first_configuration(&layout)?,
+    };
+    if configuration.section("resources").is_empty() {
+        eprintln!("replctl: Pacemaker runs all of that already, so there is nothing to load");
+        return Ok(());
     }
     warn_of_units(&args.unit);
     for address in args.address.iter().filter(|a| !is_local(a.ip, &routes)) {
@@ -368,16 +398,13 @@ pub fn run(config: &Config, node: &Node, args: &PacemakerArgs) -> Result<(), Fai
     if !is_in_path(&format!("fsck.{}", args.fs_type)) {
         eprintln!("replctl: warning: this host has no fsck.{}", args.fs_type);
     }
-    if host::graph(config, live).is_none() {
-        warn_of_clients(config, node);
-    }
-    let has_only_pcs = is_in_path("pcs") && !is_in_path("crm");
-    let (load, text) = match args.shell.or(has_only_pcs.then_some(Shell::Pcs)) {
-        Some(Shell::Pcs) => (
+    warn_of_clients(config, node, graph.as_ref());
+    let (load, text) = match shell {
+        Shell::Pcs => (
             "sh FILE",
             shells::pcs(&configuration, live, host::version("pcs")?),
         ),
-        _ => (
+        Shell::Crm => (
             "crm configure load update FILE",
             shells::crm(&configuration, live),
         ),
@@ -388,6 +415,7 @@ pub fn run(config: &Config, node: &Node, args: &PacemakerArgs) -> Result<(), Fai
         eprintln!("replctl: the load changes {change}");
     }
     let fencing = match cib::primitives(&configuration).any(cib::is_fence) {
+        _ if graph.is_some() => "The output only adds to the service",
         true => "With this configuration, a fenced host resets itself",
         false => "The cluster's own fencing can stop every host, so fence_repl is left out",
     };
@@ -401,7 +429,6 @@ pub fn run(config: &Config, node: &Node, args: &PacemakerArgs) -> Result<(), Fai
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::layout::tests::example;
 
     #[test]
     fn an_argument_is_a_plain_word_or_is_refused() {
@@ -426,26 +453,6 @@ mod tests {
         for text in ["", "a;b", "pbx.target", "repld@pbx", "postgresql@"] {
             assert!(unit(text).is_err(), "{text}");
         }
-    }
-
-    #[test]
-    fn a_disk_that_pacemaker_runs_keeps_its_ids() {
-        let config = repl_testing::Site::new("abc").config;
-        let mut layout = Layout {
-            config_file: host::config_file(&config),
-            other_nodes: vec!["mail".into()],
-            cluster: Element::parse("<cib><resources><primitive id='fence'/></resources></cib>")
-                .unwrap(),
-            ..example()
-        };
-        let first = layout.configuration();
-        layout.cluster = layout.loaded(&first);
-        layout.own_ids = own_ids(&config, layout.repld_unit.as_deref(), &layout.cluster);
-        let second = layout.configuration();
-        assert!(check_load(&config, &layout, &second).is_ok());
-        assert!(cib::has_id(&second, "fence_2"));
-        let is_new = |e: &&Element| !e.id().is_empty() && !cib::has_id(&first, e.id());
-        assert_eq!(second.all().find(is_new), None);
     }
 
     #[test]

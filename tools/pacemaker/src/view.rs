@@ -12,7 +12,7 @@ use nbd_server::internal::admin::facts::pacemaker::{AfterStop, View};
 use crate::graph::Graph;
 use crate::votes::{self, Votes};
 use crate::xml::Element;
-use crate::{cib, fences};
+use crate::{cib, power};
 
 /// The shutdown of a node, by its name in Pacemaker.
 #[derive(Clone, Copy)]
@@ -77,7 +77,7 @@ impl Scene<'_> {
 
     fn power_fences(&self) -> BTreeMap<String, String> {
         let (cib, names) = (self.graph.cib, cib::node_names(self.graph.cib));
-        let covered = names.filter(|node| fences::always_cuts_power(cib, node));
+        let covered = names.filter(|node| power::always_ends(cib, node));
         covered
             .filter_map(|node| Some((self.our_name(node)?, node.to_owned())))
             .collect()

@@ -3,6 +3,7 @@
 //! The nodes and the agents' decisions are the real ones. The model of Pacemaker is worse than the
 //! real one: it may fence or promote any host at any time, and its fences can fail or answer late.
 
+use ::quorum::fence_agents::{self, WATCHDOG};
 use ::quorum::power_fence::{Facts, History, Step, Success, Surroundings, WAIT_MS, Watch};
 use replicator::view::Role;
 
@@ -20,6 +21,51 @@ struct Fence {
     answers_at: u64,
     succeeds: bool,
 }
+
+/// A fence device, and what it really does.
+#[derive(Clone, Copy, Debug)]
+struct Device {
+    agent: &'static str,
+    parameters: &'static [(&'static str, &'static str)],
+    effect: Effect,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Effect {
+    Resets,
+    /// The fence succeeds if the target answers no ping.
+    Pings,
+    /// The fence succeeds at once.
+    Nothing,
+    /// The fence cuts the target's links.
+    Isolates,
+    /// The target resets itself unless its cluster stack is stopped. The fence succeeds in any case.
+    AsksTarget,
+}
+
+const fn device(agent: &'static str, effect: Effect) -> Device {
+    Device {
+        agent,
+        parameters: &[],
+        effect,
+    }
+}
+
+const IPMI: Device = device("fence_ipmilan", Effect::Resets);
+const DUMMY: Device = device("fence_dummy", Effect::Nothing);
+/// The devices that can report a success while their target runs.
+const UNRELIABLE: [Device; 7] = [
+    DUMMY,
+    device("fence_crosslink", Effect::Pings),
+    device("external/ssh", Effect::Pings),
+    device("fence_sbd", Effect::AsksTarget),
+    device(WATCHDOG, Effect::AsksTarget),
+    device("fence_of_the_admin", Effect::Nothing),
+    Device {
+        parameters: &[("network-fencing", "true")],
+        ..device("fence_azure_arm", Effect::Isolates)
+    },
+];
 
 #[derive(Default)]
 struct Host {
@@ -41,7 +87,9 @@ struct Site {
     late_percent: u64,
     /// The error of the time of day.
     clock_error_s: i64,
-    cuts_power: bool,
+    device: Device,
+    /// Whether the agents count every device, as a wrong list would make them.
+    trusts_any_device: bool,
     is_in_control: bool,
     requests: usize,
     confirmations: usize,
@@ -87,7 +135,8 @@ impl Site {
             failing_percent: 0,
             late_percent: 0,
             clock_error_s: 0,
-            cuts_power: true,
+            device: IPMI,
+            trusts_any_device: false,
             is_in_control: true,
             requests: 0,
             confirmations: 0,
@@ -102,10 +151,18 @@ impl Site {
             true => self.rng.between(10, 40) * SECOND,
             false => self.rng.between(1, 1000) * MS,
         };
-        let succeeds = !self.rng.chance(self.failing_percent);
+        let is_silent = !self.c.up(target) || !self.c.net.passes(target, 1 - target);
+        let effect = self.device.effect;
+        let succeeds =
+            !self.rng.chance(self.failing_percent) && (is_silent || effect != Effect::Pings);
+        let resets =
+            effect == Effect::Resets || effect == Effect::AsksTarget && self.rng.chance(50);
+        if succeeds && effect == Effect::Isolates {
+            self.c.cut_both(A, B);
+        }
         self.fences.push(Fence {
             target,
-            resets_at: Some(resets_at).filter(|_| succeeds && self.cuts_power),
+            resets_at: Some(resets_at).filter(|_| succeeds && resets),
             answers_at: resets_at + delay,
             succeeds,
         });
@@ -176,7 +233,8 @@ impl Site {
         };
         let mut answers = Answers {
             partner_answers: c.up(partner) && c.net.passes(partner, node),
-            cuts_power: self.cuts_power,
+            cuts_power: self.trusts_any_device
+                || fence_agents::doubt(self.device.agent, self.device.parameters).is_none(),
             is_in_control: self.is_in_control,
         };
         let history = self.history(partner);
@@ -252,23 +310,42 @@ impl Site {
     }
 }
 
+/// Runs random faults, and returns the number of confirmations.
+fn run_faults(seed: u64, device: Device, trusts_any_device: bool) -> usize {
+    println!("seed {seed}, {device:?}");
+    let mut site = Site::new(seed);
+    (site.device, site.trusts_any_device) = (device, trusts_any_device);
+    (site.failing_percent, site.late_percent) = (20, 40);
+    site.c.start_clients(1, 1, 500 * MS);
+    for _ in 0..30 {
+        site.inject_fault();
+        let time = site.rng.between(1, 20) * SECOND;
+        site.run_for(time);
+    }
+    site.c.conclude();
+    site.confirmations
+}
+
 #[test]
 fn under_random_faults_no_running_process_is_confirmed_off_and_no_write_is_lost() {
-    let mut confirmations = 0;
-    for seed in in_shard(0..240) {
-        println!("seed {seed}");
-        let mut site = Site::new(seed);
-        (site.failing_percent, site.late_percent) = (20, 40);
-        site.c.start_clients(1, 1, 500 * MS);
-        for _ in 0..30 {
-            site.inject_fault();
-            let time = site.rng.between(1, 20) * SECOND;
-            site.run_for(time);
-        }
-        confirmations += site.confirmations;
-        site.c.conclude();
-    }
+    let confirmations: usize = in_shard(0..240)
+        .map(|seed| run_faults(seed, IPMI, false))
+        .sum();
     assert!(confirmations > 30, "{confirmations}");
+}
+
+#[test]
+fn a_fence_that_can_stop_nothing_never_counts_and_the_checks_would_notice() {
+    for device in UNRELIABLE {
+        let is_noticed = |seed: &u64| {
+            let failure = std::panic::catch_unwind(|| run_faults(*seed, device, true)).err();
+            let text = failure.and_then(|failure| failure.downcast::<String>().ok());
+            text.is_some_and(|text| text.starts_with("F5"))
+        };
+        let seed = (0..60).find(is_noticed);
+        let seed = seed.unwrap_or_else(|| panic!("{device:?} does no harm"));
+        assert_eq!(run_faults(seed, device, false), 0, "{device:?}");
+    }
 }
 
 #[test]
@@ -331,10 +408,10 @@ fn a_fence_that_answers_after_its_target_has_reconnected_does_not_count() {
 fn an_older_fence_does_not_count_wherever_it_comes_from() {
     let mut site = Site::new(4);
     // A fence of another kind has left its target connected.
-    site.cuts_power = false;
+    site.device = DUMMY;
     site.fence(B);
     site.run_for(10 * SECOND);
-    site.cuts_power = true;
+    site.device = IPMI;
     site.c.cut_both(A, B);
     site.fences.push(Fence {
         target: B,
@@ -350,7 +427,8 @@ fn an_older_fence_does_not_count_wherever_it_comes_from() {
 fn nothing_is_requested_or_confirmed_without_a_power_fence_or_pacemaker_s_control() {
     for (cuts_power, is_in_control) in [(false, true), (true, false)] {
         let mut site = Site::new(5);
-        (site.cuts_power, site.is_in_control) = (cuts_power, is_in_control);
+        site.device = if cuts_power { IPMI } else { DUMMY };
+        site.is_in_control = is_in_control;
         site.c.cut_both(A, B);
         if !cuts_power {
             site.fence(B);

@@ -6,8 +6,11 @@ use super::Layout;
 use crate::build::{self, Values, duration};
 use crate::cib::{self, META, is_agent, parameter, primitives};
 use crate::fences;
+use crate::power::{self, OnTarget};
 use crate::rules::{commands, pair};
-use crate::table::{self, FAILURE_TIMEOUT, FENCING, Place, REQUIRES, SETTINGS, STICKINESS, Scope};
+use crate::table::{
+    self, FAILURE_TIMEOUT, FENCING, Place, RECHECK, REQUIRES, SETTINGS, STICKINESS, Scope,
+};
 use crate::xml::Element;
 
 /// Says what a resource runs, if two resources must not run that.
@@ -26,28 +29,32 @@ fn subject(resource: &Element) -> Option<String> {
 }
 
 impl Layout {
-    /// Returns the cluster's primitives that are no part of this disk.
-    fn neighbours(&self) -> impl Iterator<Item = &Element> {
-        primitives(&self.cluster).filter(|e| !self.is_own(e.id()))
-    }
-
-    pub(super) fn is_own(&self, id: &str) -> bool {
-        self.own_ids.iter().any(|own| own == id)
-    }
-
-    fn has_own_fence(&self) -> bool {
-        primitives(&self.cluster).any(|e| fences::is_ours(e) && self.is_own(e.id()))
-    }
-
     /// A cluster that can stop every host needs no `fence_repl`. Pacemaker might prefer that to the
     /// power fence, and then recover other resources from a host that still runs them.
     pub(super) fn needs_fence(&self) -> bool {
         let can_stop = |host: &String| fences::can_stop(&self.cluster, host);
-        self.has_own_fence() || !self.hosts.iter().all(can_stop)
+        !self.hosts.iter().all(can_stop)
     }
 
     pub(super) fn needs_race_delay(&self) -> bool {
-        self.is_pair && !fences::has_delayed_device(&self.cluster)
+        self.is_pair && power::common_delay_s(&self.cluster, &self.hosts).is_some()
+    }
+
+    fn on_targets(&self) -> impl Iterator<Item = OnTarget<'_>> {
+        let all = power::on_targets(&self.cluster, &self.hosts).into_iter();
+        all.filter(|_| self.is_pair)
+    }
+
+    /// Returns the constraints that keep each power fence from its only target.
+    pub(super) fn bans_from_targets(&self, ids: &mut super::Ids<'_>) -> Vec<Element> {
+        let ban = |found| match found {
+            OnTarget::Only(device, host) => {
+                let id = ids.exact(&pair::ban_id(device, host));
+                Some(build::ban(&id, device.id(), host))
+            }
+            OnTarget::Shared(_) => None,
+        };
+        self.on_targets().filter_map(ban).collect()
     }
 
     pub(super) fn sets_default(&self) -> bool {
@@ -56,7 +63,7 @@ impl Layout {
 
     /// Returns another resource that sets the source address in this network.
     pub(super) fn other_source(&self, address: VirtualAddress) -> Option<&Element> {
-        self.neighbours().find(|e| {
+        primitives(&self.cluster).find(|e| {
             let ip = match e {
                 e if is_agent(e, "heartbeat", "IPsrcaddr") => parameter(e, "ipaddress"),
                 e if is_agent(e, "replicator", "source") => parameter(e, "ip"),
@@ -83,6 +90,9 @@ impl Layout {
             match setting.test {
                 Some(test) if (test.is_sound)(found.unwrap_or_default()) => false,
                 Some(test) if applies(test.scope) => true,
+                None if self.is_pair && setting.names == RECHECK.names => {
+                    pair::retries_late(cluster)
+                }
                 _ => is_empty && found.is_none(),
             }
         });
@@ -144,7 +154,7 @@ impl Layout {
     /// Names a resource of the cluster that already runs something of `new`.
     pub(crate) fn conflict(&self, new: &Element) -> Option<String> {
         let wanted = Vec::from_iter(primitives(new).filter_map(subject));
-        self.neighbours().find_map(|old| {
+        primitives(&self.cluster).find_map(|old| {
             let subject = subject(old).filter(|subject| wanted.contains(subject))?;
             Some(format!(
                 "Pacemaker already runs {subject} as the resource {}: stop and delete that first",
@@ -204,6 +214,13 @@ impl Layout {
                 )
             }));
         }
+        // The device has the admin's password, so the output does not state it again.
+        for found in self
+            .on_targets()
+            .filter(|e| matches!(e, OnTarget::Shared(_)))
+        {
+            warnings.push(pair::on_target(&self.cluster, &found).to_string());
+        }
         if !self.needs_fence() {
             return warnings;
         }
@@ -229,7 +246,7 @@ impl Layout {
                 && fences::waits_for_unfencing(&loaded, e)
         });
         let waiting = Vec::from_iter(waiting.map(Element::id));
-        if !waiting.is_empty() && !self.has_own_fence() {
+        if !waiting.is_empty() {
             warnings.push(format!(
                 "the load restarts the resources that require unfencing, because Pacemaker \
                  unfences each host for the new device: {}",
@@ -237,7 +254,7 @@ impl Layout {
             ));
         }
         let devices = Vec::from_iter(fences::others(&self.cluster).map(Element::id)).join(", ");
-        if !devices.is_empty() && !self.has_own_fence() {
+        if !devices.is_empty() {
             warnings.push(format!(
                 "Pacemaker unfences each host for the new device. That restarts {devices}, and a \
                  device in a fencing level gets the action on for running hosts, which must succeed"

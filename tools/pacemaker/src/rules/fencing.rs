@@ -60,7 +60,7 @@ pub(super) fn judge(graph: &Graph<'_>, site: &Site) -> Vec<Problem> {
 
 /// Names a power fence for `host` that Pacemaker may not use, if that host has no other.
 pub(crate) fn unused_power_fence(cib: &Element, host: &str) -> Option<Problem> {
-    let mut devices = fences::meant_for(cib, host).filter(|e| fences::cuts_power(cib, e));
+    let mut devices = fences::meant_for(cib, host).filter(|e| fences::stops_resources(cib, e));
     let device = devices.next().filter(|_| !fences::can_stop(cib, host))?;
     unused_device(cib, device, host, "cut the power of")
 }
@@ -75,7 +75,12 @@ pub(crate) fn unused_fence(cib: &Element, host: &str) -> Option<Problem> {
 }
 
 /// `action` is the device's work, worded to precede the host's name.
-fn unused_device(cib: &Element, device: &Element, host: &str, action: &str) -> Option<Problem> {
+pub(super) fn unused_device(
+    cib: &Element,
+    device: &Element,
+    host: &str,
+    action: &str,
+) -> Option<Problem> {
     let (id, mut others) = (
         device.id(),
         cib::node_names(cib).filter(|node| *node != host),

@@ -599,23 +599,34 @@ fn pair_site() -> Site {
 #[test]
 fn two_hosts_need_a_fence_that_always_cuts_the_power() {
     type Pairs<'a> = &'a [(&'a str, &'a str)];
-    let (power, dump) = (("p", "fence_any"), ("k", "fence_kdump"));
+    let (power, dump) = (("p", "fence_apc"), ("k", "fence_kdump"));
+    let (ping, own) = (("k", "fence_crosslink"), ("p", "fence_mine"));
     let (on_a, on_b, on_all) = ("target='a'", "target='b'", "target-pattern='x.*'");
-    let lack = "do not fail over: add a witness, or a power fence under Pacemaker";
-    let cases: [(Pairs<'_>, Pairs<'_>, &[&str]); 9] = [
+    let lack = "add a witness, or a power fence under Pacemaker";
+    let pings = "can leave it running: k only sends pings: remove k";
+    let cases: [(Pairs<'_>, Pairs<'_>, &[&str]); 14] = [
         (&[power], &[], &[]),
         (&[], &[], &[lack]),
         (&[dump], &[], &[lack]),
         (&[("s", "fence_scsi")], &[], &[lack]),
-        (&[("p", "fence_any pcmk_host_list=a")], &[], &["of b, so"]),
-        (&[power, dump], &[], &["fence a with k,"]),
-        (&[power, dump], &[(on_a, "k,p"), (on_b, "k,p")], &[]),
+        (&[("s", "fence_sbd")], &[], &["s succeeds also while sbd"]),
         (
-            &[power, dump],
-            &[(on_a, "p"), (on_b, "k"), (on_b, "p")],
-            &["fence b with k,"],
+            &[own],
+            &[],
+            &["replicator-ends-host --parameter-value true"],
         ),
-        (&[power, dump], &[(on_all, "k,p")], &["fence a with k,"]),
+        (&[("p", "fence_apc pcmk_host_list=a")], &[], &["of b, so"]),
+        (&[power, dump], &[], &[]),
+        (&[power, dump], &[(on_a, "k"), (on_a, "p")], &[]),
+        (&[power, dump], &[(on_a, "k")], &["of a, so"]),
+        (&[power, ping], &[], &[pings]),
+        (&[power, ping], &[(on_a, "k,p"), (on_b, "k,p")], &[]),
+        (
+            &[power, ping],
+            &[(on_a, "p"), (on_b, "p"), (on_b, "k")],
+            &[pings],
+        ),
+        (&[power, ping], &[(on_all, "k,p")], &[pings]),
     ];
     for (devices, levels, wanted) in cases {
         let cib = pair(devices, levels);
@@ -623,14 +634,101 @@ fn two_hosts_need_a_fence_that_always_cuts_the_power() {
         // Without a power fence, the verb refuses before it prints `fence_repl`.
         found.truncate(wanted.len().max(1));
         assert_faults(&found, wanted);
-        let counts = |host| crate::fences::always_cuts_power(&cib, host);
+        let counts = |host| crate::power::always_ends(&cib, host);
         assert_eq!(counts("a") && counts("b"), wanted.is_empty(), "{devices:?}");
     }
 }
 
+/// Adds `NAME=VALUE` to the device `p`, in a set with this tag.
+fn with_setting(cib: &Element, tag: &str, name: &str, value: &str) -> Element {
+    let (mut cib, set) = (cib.clone(), build::set(tag, "p", &[(name, value.into())]));
+    cib.change_all(&mut |e| {
+        if e.tag == "primitive" && e.id() == "p" {
+            e.children.extend(set.clone());
+        }
+    });
+    cib
+}
+
+#[test]
+fn an_admin_can_vouch_only_for_a_device_that_may_end_its_host() {
+    for (agent, counts) in [("fence_mine", true), ("fence_sbd", false)] {
+        let cib = pair(&[("p", agent)], &[]);
+        let cib = with_setting(&cib, cib::META, crate::power::VOUCH, "true");
+        assert_eq!(crate::power::always_ends(&cib, "a"), counts);
+    }
+}
+
+#[test]
+fn a_watchdog_keeps_every_fence_from_counting() {
+    let mut cib = pair(&[("p", "fence_apc")], &[("target='a'", "p")]);
+    let timeout = [("stonith-watchdog-timeout", "10s".into())];
+    let set = build::set("cluster_property_set", "more", &timeout);
+    cib.append("crm_config", &set.unwrap());
+    assert!(!crate::power::always_ends(&cib, "a"));
+    assert_faults(&faults(&cib, &pair_site()), &["SBD's watchdog succeeds"]);
+}
+
+#[test]
+fn no_power_fence_waits_for_the_shutdown_of_its_own_host() {
+    let own = [
+        ("p", "fence_ipmilan pcmk_host_list=a"),
+        ("q", "fence_ipmilan pcmk_host_list=b"),
+    ];
+    let mut cib = pair(&own, &[]);
+    assert_faults(&faults(&cib, &pair_site()), &[]);
+    cib.remove(&|e| e.id() == "q_not_on_b");
+    assert_faults(
+        &faults(&cib, &pair_site()),
+        &["q can run on its own target"],
+    );
+
+    let shared = pair(&[("p", "fence_aws")], &[]);
+    assert_faults(&faults(&shared, &pair_site()), &["pcmk_action_limit"]);
+    let parallel = with_setting(&shared, cib::PARAMETERS, "pcmk_action_limit", "2");
+    assert_faults(&faults(&parallel, &pair_site()), &[]);
+}
+
+#[test]
+fn only_a_difference_between_the_delays_settles_the_race() {
+    for (of_a, of_b, is_settled) in [
+        ("pcmk_delay_base=5s", "pcmk_delay_base=5s", false),
+        ("pcmk_delay_base=5s", "delay=5", false),
+        (
+            "pcmk_delay_base=a:5s;b:5s",
+            "pcmk_delay_base=a:0;b:5",
+            false,
+        ),
+        (
+            "pcmk_delay_base=a:5s;b:0s",
+            "pcmk_delay_base=a:5s;b:0s",
+            true,
+        ),
+        ("delay=5", "ip=1", true),
+        ("pcmk_delay_max=15", "pcmk_delay_max=15", true),
+    ] {
+        let [p, q] = [of_a, of_b].map(|setting| format!("fence_apc {setting}"));
+        let mut cib = pair(
+            &[("p", &p), ("q", &q)],
+            &[("target='a'", "p"), ("target='b'", "q")],
+        );
+        assert_faults(&faults(&cib, &pair_site()), &[]);
+        cib.remove(&|e| e.get("name") == "priority-fencing-delay");
+        let wanted = Vec::from_iter((!is_settled).then_some("the same delay of 5 s"));
+        assert_faults(&faults(&cib, &pair_site()), &wanted);
+    }
+}
+
+#[test]
+fn a_repaired_device_is_tried_within_a_minute() {
+    let mut cib = pair(&[("p", "fence_apc")], &[]);
+    cib.remove(&|e| e.get("name") == "cluster-recheck-interval");
+    assert_faults(&faults(&cib, &pair_site()), &["-interval --update 60s"]);
+}
+
 #[test]
 fn two_hosts_need_a_delay_and_a_quorum_that_waits_for_both() {
-    let printed = pair(&[("p", "fence_any")], &[]);
+    let printed = pair(&[("p", "fence_apc")], &[]);
     let without = |names: &[&str]| {
         let mut cib = printed.clone();
         cib.remove(&|e| names.contains(&e.get("name")));
@@ -661,7 +759,7 @@ fn two_hosts_need_a_delay_and_a_quorum_that_waits_for_both() {
         &["remove that line"],
     );
 
-    let own_delay = pair(&[("p", "fence_any pcmk_delay_max=15")], &[]);
+    let own_delay = pair(&[("p", "fence_apc pcmk_delay_max=15")], &[]);
     assert!(own_delay.all().all(|e| !e.get("name").contains(priority)));
     assert_faults(&faults(&own_delay, &usual), &[]);
 
@@ -699,8 +797,8 @@ fn a_device_counts_only_if_the_other_host_may_use_it() {
         ("primitive", stop.to_owned(), &["p is disabled"]),
     ] {
         let devices = [
-            ("p", "fence_any pcmk_host_list=a"),
-            ("q", "fence_any pcmk_host_list=b"),
+            ("p", "fence_apc pcmk_host_list=a"),
+            ("q", "fence_apc pcmk_host_list=b"),
         ];
         let mut cib = pair(&devices, &[]);
         for node in ["a", "b"] {
@@ -715,9 +813,6 @@ fn a_device_counts_only_if_the_other_host_may_use_it() {
             }
         });
         assert_faults(&faults(&cib, &pair_site()), wanted);
-        assert_eq!(
-            crate::fences::always_cuts_power(&cib, "a"),
-            wanted.is_empty()
-        );
+        assert_eq!(crate::power::always_ends(&cib, "a"), wanted.is_empty());
     }
 }

@@ -9,7 +9,7 @@ use nbd_server::shell::quoted;
 
 use super::{Scene, base, running};
 use crate::cib::{self, is_true};
-use crate::rules::{self, commands, fencing, operations, ties};
+use crate::rules::{self, commands, fencing, operations, pair, ties};
 use crate::xml::Element;
 use crate::{build, fences, table};
 
@@ -220,7 +220,13 @@ impl<'a> Finder<'a> {
             let text = "no fence device is enabled, so Pacemaker would not replace a dead host";
             self.add(None, Kind::NoFence, text.to_owned(), "enable one", command);
         } else if is_needed {
-            for host in crate::host::data_hosts(self.scene.config, cib) {
+            let hosts = crate::host::data_hosts(self.scene.config, cib);
+            let void = pair::void_fence(cib, &hosts).filter(|_| self.scene.config.nodes.len() == 2);
+            if let Some(problem) = void {
+                let step = Advice::manual(&self.here, &problem.remedies[0].text);
+                self.push(None, Kind::NoFence, problem.seen, step);
+            }
+            for host in hosts {
                 let Some(problem) = fencing::unused_fence(cib, &host) else {
                     continue;
                 };
