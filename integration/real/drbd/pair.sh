@@ -82,7 +82,7 @@ done
         resources_of vitalpbx "${disks[0]}" /srv/pbx
     else
         resources_of vitalpbx "${disks[0]}" /srv/pbx | sed 's/stonith-enabled=false //'
-        echo 'primitive power stonith:fence_power'
+        echo 'primitive power stonith:fence_power meta replicator-ends-host=true'
     fi
     echo 'location starts_here ClusterIP 100: pbx-a'
     echo 'location is_primary_here DrbdData-clone role=Promoted 1000: pbx-a'

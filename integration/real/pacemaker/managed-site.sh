@@ -27,7 +27,7 @@ adapted() {
     case $layout in
         witness) edits+=(-e 's/--node pbx-c/--witness pbx-c/') ;;
         qdevice) edits+=(-e 's/--node pbx-c=[^ ]*/--repl-witness pbx-w=203.0.113.5/; s/ pbx-c\( addr=[^ ]*\)*//') ;;
-        pair) edits+=(-e 's/--node pbx-c=[^ ]* //; s/ pbx-c\( addr=[^ ]*\)*//; s/fence_ipmilan/fence_plug/') ;;
+        pair) edits+=(-e 's/--node pbx-c=[^ ]* //; s/ pbx-c\( addr=[^ ]*\)*//') ;;
     esac
     # One emulated processor can pause for seconds.
     if [ "$layout" = kernel ]; then edits+=(-e 's/\(token[=:] *\)1000/\110000/'); else edits+=(-e 's|/dev/nbd0|/dev/pbx-data|g'); fi

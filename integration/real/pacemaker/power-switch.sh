@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154
-# A power switch for the hosts of managed-site.sh, and its fence agent, which takes the parameters of
+# A power switch for the hosts of managed-site.sh, and its fence agent, which stands in for
 # fence_ipmilan. The two talk through files in the hosts' shared directory.
 
 start_switch() {
@@ -8,12 +8,16 @@ start_switch() {
     mkdir "$switch"
     : > "$switch/log"
     set_switch works
-    for n in "${hosts[@]}"; do put "$n" /usr/sbin "$here/pacemaker/fence_plug"; done
+    for n in "${hosts[@]}"; do
+        put "$n" /usr/sbin "$here/pacemaker/fence_plug"
+        run "$n" "mv /usr/sbin/fence_plug /usr/sbin/fence_ipmilan"
+    done
     (trap - EXIT; while :; do for n in "${hosts[@]}"; do serve_requests "$n"; done; sleep 0.2; done) >> "$T/switch.log" 2>&1 &
     at_end "kill $!"
 }
 
-# set_switch works|fails|late: a late switch resets its host at once, and answers after the next change
+# set_switch works|fails|late|button: a late switch resets its host at once, and answers after the next
+# change. A button shuts the host down, and answers once it is off.
 set_switch() { echo "$1" > "$switch/mode"; }
 # fences [HOST]: prints the number of hosts that the switch has reset
 fences() { grep -c "^${1:-}" "$switch/log" || :; }
@@ -38,6 +42,11 @@ serve_requests() {
             mv "$request" "${request/ask-/failed-}"
             continue
         fi
+        if [ "$(< "$switch/mode")" = button ] && has_power "$1" && ! is_empty "$1"; then
+            [ -e "$switch/pressed-$1" ] || { touch "$switch/pressed-$1" && on "$1" "systemctl poweroff --no-block"; }
+            continue
+        fi
+        rm -f "$switch/pressed-$1"
         with_power power_off "$1"
         echo "$1 $(date +%T)" >> "$switch/log"
         mv "$request" "${request/ask-/done-}"

@@ -12,4 +12,4 @@ settle
 [ "$active" = "$moved_to" ] || die "the service has moved back"
 
 expect "$active" 0 "replctl pacemaker --mount data=/srv/pbx --address 192.168.1.100/24 --unit none --fs-type ext5" \
-    "already runs this disk" "none is missing" "no address in a network" fsck.ext5
+    "only adds to the service" "none is missing" "no address in a network" fsck.ext5

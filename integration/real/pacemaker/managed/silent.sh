@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154
-# Without an answer from Pacemaker, only the disk is promised. Without the reporter, nothing fails.
+# Without an answer from Pacemaker, nothing is ok. Without the reporter, nothing fails.
 for n in "${others[@]}"; do run "$active" "crm_resource --ban -r g_pbx -N $n"; done
 expect "$active" 10 "replctl can-stop --wait 600" "g_pbx is banned from $standby" "crm_resource --clear"
 run "$standby" "replctl restart"
@@ -11,8 +11,8 @@ each "systemctl kill --signal CONT replicator-pacemaker@pbx"
 
 printf '#!/bin/sh\nexec sleep 60\n' > "$T/cibadmin"
 for n in "${hosts[@]}"; do put "$n" /usr/local/sbin "$T/cibadmin"; done
-expect "$active" 0 "replctl can-stop" "only for the disk" "does not answer in time"
-expect "$active" 0 "replctl status --all" "^pbx is ok: $active serves the disk" pacemaker-unknown
+expect "$active" 10 "replctl can-stop" "does not answer in time"
+expect "$active" 0 "replctl status --all" "^pbx is degraded: $active serves the disk" pacemaker-unknown
 each "rm /usr/local/sbin/cibadmin && systemctl stop replicator-pacemaker@pbx"
 
 expect "$active" 10 "replctl can-stop" "is banned"
@@ -29,4 +29,6 @@ wait_for 20 "both hosts are named" gives "$active" 10 "replctl can-stop" "${othe
 ! grep standby "$T/said.log" || die "a stopped Pacemaker counts as a standby"
 run "$active" "systemctl stop pacemaker"
 expect "$active" 0 "replctl status --all" "Pacemaker does not run" "systemctl start pacemaker"
+# The wait is longer than the test may take.
+each "replctl can-stop --wait 86400"
 each "systemctl start pacemaker"
