@@ -84,7 +84,14 @@ impl Catalogue {
 
 /// The entries that earlier reads have found, so that the next catalogue costs only the new ones.
 #[derive(Debug, Default)]
-pub struct Tables([Vec<Point>; 2]);
+pub struct Tables([Table; 2]);
+
+#[derive(Debug, Default)]
+struct Table {
+    /// The number from which on the entries were read.
+    first: u64,
+    known: Vec<Point>,
+}
 
 impl Tables {
     /// Returns what [`Catalogue::load`] returns.
@@ -136,9 +143,10 @@ impl Tables {
         header: &Header,
         ring: RingId,
     ) -> Result<&[Point], DiskError> {
-        let known = &mut self.0[ring as usize];
-        let first = header.rings[ring as usize].first;
-        known.retain(|point| point.number >= first);
+        let Table { first, known } = &mut self.0[ring as usize];
+        let before = std::mem::replace(first, header.rings[ring as usize].first);
+        // A power cut can bring back an earlier header, which lists older entries.
+        known.retain(|point| point.number >= *first && before <= *first);
         let from = known.last().map_or(0, |last| last.number);
         let newer = read_table(file, header, ring, from)?;
         // A restart may have taken entries back, or begun the file afresh. Then the last one differs.
