@@ -35,17 +35,21 @@ fn serving_tcp() -> (Scene, Port) {
     let (port, name) = (Port::reserve().expect("a port"), "name = \"pbx-a\"");
     let listen = format!("{name}\nnbd_listen = \"127.0.0.1:{}\"", port.number());
     edit_config(&scene, name, &listen);
-    let secret = scene.cluster.expect_done(0, &["certs", "new"]);
-    secret.expect("a secret");
+    // A certificate from the secret would be another one in each second.
+    let printed = scene.cluster.expect_done(0, &["certs", "nodes"]);
+    let printed = printed.expect("certificates").stdout;
+    let table = printed.lines().skip_while(|line| line.trim() != "[tls]");
+    let table = Vec::from_iter(table.take(4)).join("\n");
+    edit_config(&scene, "[[node]]", &format!("{table}\n[[node]]"));
     scene.cluster.create_and_start().expect("started");
     scene.promote(0);
     (scene, port)
 }
 
-/// Returns a new certificate that the cluster trusts.
-fn certificate(scene: &Scene) -> Identity {
+/// Returns the certificate of one node, which the cluster trusts in a client too.
+fn certificate(scene: &Scene, of: usize) -> Identity {
     let config = Config::load(scene.cluster.config()).expect("a config");
-    let identity = Identity::load(&config, &node(scene, 1)).expect("loaded");
+    let identity = Identity::load(&config, &node(scene, of)).expect("loaded");
     identity.expect("TLS is on")
 }
 
@@ -140,7 +144,7 @@ fn plain_clients_are_read_only_beside_the_owner_of_the_lease_unless_the_config_a
 #[test]
 fn the_first_client_that_writes_is_the_writer_until_its_connections_are_closed() {
     let (mut scene, _port) = serving_tcp();
-    let (one, other) = (certificate(&scene), certificate(&scene));
+    let (one, other) = (certificate(&scene, 1), certificate(&scene, 2));
     let (mut reader, mut early) = (scene.open(0, "db"), remote(&scene, &other));
     assert_eq!(block(&mut reader, 0), [0; BLOCK]);
     let mut first = remote(&scene, &one);
@@ -174,7 +178,7 @@ fn the_first_client_that_writes_is_the_writer_until_its_connections_are_closed()
 #[test]
 fn the_held_writes_of_a_connection_that_its_client_has_given_up_never_land() {
     let (mut scene, _port) = serving_tcp();
-    let one = certificate(&scene);
+    let one = certificate(&scene, 1);
     let mut old = remote(&scene, &one);
     assert_eq!(write(&mut old, 1), Some(0));
     scene.cluster.expect_done(0, &["suspend-io"]).expect("held");
