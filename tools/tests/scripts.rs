@@ -123,7 +123,7 @@ fn a_primary_that_is_cut_off_asks_to_be_fenced_also_when_the_clock_is_set_back()
         crm_node() { echo 1; }
         ocf_log() { :; }
         attrd_updater() { echo "$@" >> "$state.asked"; }
-        eval "$(sed -n '/^isolated()/,/^}/p' ocf/volume)"
+        eval "$(sed -n '/^\(tell\|isolated\)()/,/^}/p' ocf/volume)"
         isolated
         touch -d '+1 hour' "$state.isolated"
         for _ in {1..200}; do
@@ -160,8 +160,8 @@ fn the_agent_unmounts_only_after_an_error_of_the_device() {
         kept=$1/kept OCF_RESKEY_replctl=reader
         reader() { return $code; }
         findmnt() { :; }
-        ocf_log() { :; }
-        umount() { echo $code; }
+        ocf_log() { echo $code; }
+        umount() { :; }
         eval "$(sed -n '/^unmount_dead()/,/^}/{s/! -b/! -d/;p}' ocf/nbd)"
         for code in 0 1 2 74 127 137; do echo "$1" > "$kept"; unmount_dead; done"#;
     assert_eq!(bash(script, dir.path()).stdout, b"74\n");
