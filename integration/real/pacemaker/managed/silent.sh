@@ -28,7 +28,7 @@ for n in "${others[@]}"; do run "$n" "systemctl stop pacemaker"; done
 wait_for 20 "both hosts are named" gives "$active" 10 "replctl can-stop" "${others[@]/%/ is offline in Pacemaker}"
 ! grep standby "$T/said.log" || die "a stopped Pacemaker counts as a standby"
 run "$active" "systemctl stop pacemaker"
-expect "$active" 0 "replctl status --all" "Pacemaker does not run" "systemctl start pacemaker"
+expect "$active" 0 "replctl status --all" "Pacemaker does not run" "systemctl \(start\|enable .*\) pacemaker"
 # The wait is longer than the test may take.
 each "replctl can-stop --wait 86400"
 each "systemctl start pacemaker"

@@ -19,14 +19,14 @@ wait_for 60 "the agent has decided" gives "$old" 1 "pgrep -f '[o]cf end-wait'"
 expect "$old" 0 "corosync-quorumtool -s || true" "Quorate: *No"
 for n in "${hosts[@]}"; do
     expect "$n" 0 "replctl status --all" "^pbx is degraded: $new serves" "systemctl disable --now pacemaker"
-    ! grep 'start pacemaker\|cancel_wait' "$T/said.log" || die "a step on $n would stop the service"
+    ! grep 'start pacemaker\|enable --now\|cancel_wait' "$T/said.log" || die "a step on $n would stop the service"
 done
 [ "$(fences)" = "$before" ] && serves "$new" || die "$new was disturbed"
 
 run "$old" "systemctl disable --now pacemaker && systemctl stop corosync"
 run "$old" "printf 'pbx\n$old\n' | $(grep -o -m 1 'replctl invalidate.*' "$T/said.log")"
 run "$new" "echo $old | replctl replace $old"
-wait_for 30 "the verdict leads back" gives "$new" 0 "replctl status --all" "unmount, detach and demote" "systemctl start pacemaker"
+wait_for 30 "the verdict leads back" gives "$new" 0 "replctl status --all" "unmount, detach and demote"
 run "$new" "systemctl stop asterisk && umount /srv/pbx && replctl detach /dev/pbx-data && replctl demote"
-each "systemctl enable pacemaker && systemctl start --no-block pacemaker"
+each "$(grep -o -m 1 'systemctl enable .*' "$T/said.log")"
 settle

@@ -5,13 +5,13 @@ pub(super) mod advice;
 
 use replicator::internal::Ailment;
 
-use super::cluster_view::{ClusterView, outsider};
-use super::pacemaker_view::{Pacemaker, is_stopped_on, seen};
+use super::cluster_view::{ClusterView, is_connected, outsider, peer};
+use super::pacemaker_view::{Pacemaker, is_stopped_on};
 use super::redundancy::Redundancy;
-use super::words::after;
+use super::words::{after, are};
 use super::{Cause, Stopping, Urgency};
 use crate::admin::facts::pacemaker::{AfterStop, Kind, NoView, Obstacle, View};
-use crate::admin::{Advice, Code};
+use crate::admin::{Advice, Code, DiskState};
 
 /// The steps for a state that no obstacle explains, each as its text and its command.
 const FIND_VOTE: [&str; 2] = ["find the missing vote", "corosync-quorumtool -s"];
@@ -93,13 +93,6 @@ impl View {
     }
 }
 
-impl NoView {
-    /// Whether Pacemaker has this disk, and does not answer.
-    fn is_fault(&self) -> bool {
-        !matches!(self, Self::NoResource | Self::NoReporter)
-    }
-}
-
 /// Judges the shutdown of a host, given its effect `on_disk`.
 pub(super) fn stop(
     cluster: &ClusterView<'_>,
@@ -115,19 +108,20 @@ pub(super) fn stop(
         Pacemaker::Silent { host, why } if let Some(redundancy) = redundancy => {
             let unknown = format!("Pacemaker's view is unknown ({host}: {why})");
             let is_stopped = cluster.report(node).is_some_and(is_stopped_on);
-            // A host without Pacemaker matters only while it serves. No wait starts Pacemaker there.
-            return match (is_stopped, node == redundancy.primary) {
-                (true, true) => Stopping::Never(format!(
-                    "Pacemaker does not run on {node}, so no other host takes its service over"
-                )),
-                (false, _)
-                    if why.is_fault() && !cluster.is_away(node) && !cluster.is_witness(node) =>
-                {
-                    Stopping::NotYet(format!("no host may take its place, because {unknown}"))
-                }
-                _ => Stopping::Degrades(format!(
+            // A Pacemaker that only hangs may need any host's vote.
+            let may_be_needed = matches!(why, NoView::Late | NoView::Other(_))
+                && !(is_stopped || cluster.is_away(node) || cluster.is_witness(node));
+            // No wait starts a Pacemaker that was stopped.
+            return if *why == NoView::Stopped && node == redundancy.primary {
+                Stopping::Never(format!(
+                    "Pacemaker does not run on {host}, so no other host takes the service over"
+                ))
+            } else if may_be_needed {
+                Stopping::NotYet(format!("the service may need {node}, because {unknown}"))
+            } else {
+                Stopping::Degrades(format!(
                     "{text}; that holds only for the disk, because {unknown}"
-                )),
+                ))
             };
         }
         _ => return on_disk,
@@ -236,7 +230,7 @@ fn silence(cluster: &ClusterView<'_>, host: &str, why: &NoView) -> Cause {
             Advice::run(host, "start that unit", format!("systemctl start {unit}"))
         }
         NoView::Stopped if cluster.service().serving() == Some(host) => {
-            return Cause::new(Code::PacemakerUnknown, None, Urgency::Fault, text)
+            return Cause::new(Code::PacemakerUnknown, None, Urgency::First, text)
                 .with(hand_back(cluster, host));
         }
         NoView::Stopped => start(host),
@@ -247,9 +241,10 @@ fn silence(cluster: &ClusterView<'_>, host: &str, why: &NoView) -> Cause {
             "systemctl status --no-pager corosync pacemaker",
         ),
     };
-    let urgency = match why.is_fault() {
-        true => Urgency::Fault,
-        false => Urgency::Notice,
+    let urgency = match why {
+        // Only the unit can tell whether Pacemaker has this very disk.
+        NoView::NoResource | NoView::NoReporter => Urgency::Notice,
+        _ => Urgency::Fault,
     };
     Cause::new(Code::PacemakerUnknown, None, urgency, text).with([step])
 }
@@ -257,35 +252,43 @@ fn silence(cluster: &ClusterView<'_>, host: &str, why: &NoView) -> Cause {
 /// Returns the steps that give Pacemaker a service which runs without it on `host`. A start of
 /// Pacemaker beside that service, or beside a host with older data, would stop it.
 fn hand_back(cluster: &ClusterView<'_>, host: &str) -> Vec<Advice> {
-    let is_outside = |name: &&str| {
-        let why = cluster
-            .report(host)
-            .and_then(|report| outsider(report, name));
+    let primary = cluster.report(host);
+    let is_old = |name: &str| {
+        let why = primary.and_then(|report| outsider(report, name));
         why == Some(Ailment::LeftOut) || cluster.has_other_history(host, name)
     };
-    let outside = Vec::from_iter(cluster.names().filter(is_outside));
-    let release =
-        "stop the service if you have started it by hand, and then unmount, detach and demote";
-    if outside.is_empty() {
-        return vec![Advice::manual(host, release), start(host)];
-    }
-    let has_pacemaker = |name: &&&str| {
-        cluster
-            .report(name)
-            .and_then(seen)
-            .is_some_and(|v| v.is_ok())
+    let is_joining = |name: &str| {
+        let entry = primary.and_then(|report| peer(report, name));
+        entry.is_some_and(|entry| is_connected(entry) && entry.disk_state != DiskState::UpToDate)
     };
-    let text = "keep Pacemaker from this host's older data";
-    let disable = |name: &&str| Advice::run(name, text, "systemctl disable --now pacemaker");
+    let hosts = cluster.names().filter(|name| !cluster.is_witness(name));
+    let awaited = Vec::from_iter(hosts.filter(|name| is_old(name) || is_joining(name)));
+    if awaited.is_empty() {
+        let release = "if you have started the service by hand, stop it, remove its address, and \
+                       unmount, detach and demote";
+        let text = "unless it was stopped on purpose, start Pacemaker here and on the other hosts";
+        let start = Advice::run(host, text, "systemctl enable --now corosync pacemaker");
+        return vec![Advice::manual(host, release), start];
+    }
+    let mut steps = vec![Advice::manual(
+        host,
+        "if the service does not run here yet, attach and mount its volumes, add its address, and \
+         start it by hand",
+    )];
+    for name in awaited.iter().filter(|name| is_old(name)) {
+        let text = match cluster.report(name) {
+            Some(report) if is_stopped_on(report) => continue,
+            Some(_) => "keep Pacemaker from this host's older data",
+            None => "before this host returns to the network, keep Pacemaker from its older data",
+        };
+        steps.push(Advice::run(name, text, "systemctl disable --now pacemaker"));
+    }
     let wait = format!(
-        "leave Pacemaker stopped until {} rejoined, and then run replctl status --all again",
-        match outside[..] {
-            [name] => format!("{name} has"),
-            _ => format!("{} have", outside.join(" and ")),
-        }
+        "leave Pacemaker stopped until {} up to date, and then run replctl status --all again",
+        are(&awaited)
     );
-    let steps = outside.iter().filter(has_pacemaker).map(disable);
-    steps.chain([Advice::manual(host, wait)]).collect()
+    steps.push(Advice::manual(host, wait));
+    steps
 }
 
 fn start(host: &str) -> Advice {

@@ -19,7 +19,7 @@ pub(super) enum Pacemaker {
 }
 
 /// Returns a host's view or its reason, if it was asked.
-pub(super) fn seen(report: &Report) -> Option<Result<View, NoView>> {
+fn seen(report: &Report) -> Option<Result<View, NoView>> {
     let facts = report.facts.as_ref().filter(|f| f.has(&PACEMAKER_VIEW))?;
     Some(facts.get(&PACEMAKER_VIEW).map_err(NoView::from))
 }
@@ -43,18 +43,17 @@ impl Pacemaker {
             Err(NoView::Stopped) => (None, 1),
             Err(NoView::NoReporter) => (None, 0),
         });
-        // After a forced promotion, the service runs by hand, and no other host's Pacemaker sees it.
-        let by_hand = serving.filter(|report| is_stopped_on(report));
-        match (best, by_hand.map(|report| report.node.clone())) {
-            (Some((_, Ok(view))), Some(host)) if view.promoted.as_ref() != Some(&host) => {
+        // The service then runs by hand or in maintenance, and no other host's Pacemaker controls it.
+        let unmanaged = serving.filter(|report| is_stopped_on(report));
+        match (best, unmanaged.map(|report| report.node.clone())) {
+            (Some((host, Err(why @ NoView::NoResource))), _) => Self::Silent { host, why },
+            (_, Some(host)) => {
                 let why = NoView::Stopped;
                 Self::Silent { host, why }
             }
-            (Some((_, Ok(view))), _) => Self::Answers(view),
-            (Some((_, Err(why @ NoView::Stopped))), Some(host)) | (Some((host, Err(why))), _) => {
-                Self::Silent { host, why }
-            }
-            (None, _) => Self::Unasked,
+            (Some((_, Ok(view))), None) => Self::Answers(view),
+            (Some((host, Err(why))), None) => Self::Silent { host, why },
+            (None, None) => Self::Unasked,
         }
     }
 

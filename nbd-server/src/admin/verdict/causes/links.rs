@@ -20,7 +20,9 @@ pub(super) fn find(cluster: &ClusterView<'_>, primary: Option<&str>) -> Vec<Caus
         let name = node.name.as_str();
         causes.extend(match cluster.silence(name) {
             Some(silence) if cluster.is_away(name) => Some(away(cluster, primary, node, silence)),
-            Some(silence) if cluster.views(name).all(is_connected) => Some(mute(name, silence)),
+            Some(silence) if cluster.views(name).all(is_connected) => {
+                Some(mute(cluster, name, silence))
+            }
             _ => None,
         });
         causes.extend(moved(cluster, name));
@@ -197,9 +199,13 @@ fn rejoins_before<'a>(
 
 /// A node that counts as connected, but accepts no new connection. So does a host without power,
 /// until its connections time out.
-fn mute(name: &str, silence: &Silence) -> Cause {
+fn mute(cluster: &ClusterView<'_>, name: &str, silence: &Silence) -> Cause {
     let text = format!("{name} has just gone down, or does not answer new connections: {silence}");
-    let step = "if it runs, check its firewall, address and certificates, or it cannot reconnect";
+    let mut known = cluster.reports().filter_map(|r| r.diagnosis.as_ref());
+    let step = match known.any(|it| it.peer_addresses.contains_key(name)) {
+        true => "it runs with another config file, so compare its own address there",
+        false => "if it runs, check its firewall, address and certificates, or it cannot reconnect",
+    };
     Cause::new(Code::Unreachable, Some(name), Urgency::Fault, text)
         .quoting(Quote::Silence(name.into()))
         .with([Advice::manual(name, step)])

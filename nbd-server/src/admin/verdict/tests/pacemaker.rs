@@ -177,7 +177,9 @@ fn a_service_that_runs_by_hand_after_a_forced_promotion_is_not_down() {
                 .filter_map(|step| step.command),
         )
     };
-    assert_eq!(steps(&scene), ["systemctl start pacemaker"]);
+    assert_eq!(steps(&scene), ["systemctl enable --now corosync pacemaker"]);
+    scene.resync("b", crate::admin::Membership::Joining);
+    assert_eq!(steps(&scene), [""; 0]);
     scene.cut("a", "b");
     scene
         .diagnosis("a")
@@ -260,4 +262,13 @@ fn a_view_and_its_absence_keep_their_released_form() {
     let view = r#"{"has_quorum":false,"version":[0,0,0],"promoted":null,"missing":[],
         "is_starting":false,"stops":{},"obstacles":[]}"#;
     assert_eq!(serde_json::from_str::<View>(view).unwrap(), View::default());
+}
+
+#[test]
+fn a_maintenance_is_not_ended_while_pacemaker_is_stopped_on_the_active_host() {
+    let mut scene = scene(view(None, &[("", Kind::Order)]));
+    tell(&mut scene, "a", Err(NoView::Stopped));
+    let start = "a# systemctl enable --now corosync pacemaker";
+    assert_eq!(scene.commands(), [start]);
+    assert!(scene.verdict().stop_of("b").is_allowed());
 }
