@@ -71,41 +71,44 @@ pub struct Doubt {
     pub reason: String,
     /// Whether an admin who knows the device may overrule it.
     pub can_vouch: bool,
+    /// The parameter that is the cause, if one is.
+    pub parameter: Option<String>,
 }
 
 /// Returns `None` if each success of `agent` with these parameters has ended its target.
 #[must_use]
 pub fn doubt(agent: &str, parameters: &[(&str, &str)]) -> Option<Doubt> {
-    let found = |reason: String, can_vouch| Some(Doubt { reason, can_vouch });
+    let found = |reason: &str, can_vouch, parameter: Option<&str>| Doubt {
+        reason: reason.to_owned(),
+        can_vouch,
+        parameter: parameter.map(str::to_owned),
+    };
     if let Some((_, reason)) = HARMLESS.iter().find(|(all, _)| all.contains(&agent)) {
-        return found((*reason).to_owned(), false);
+        return Some(found(reason, false, None));
     }
-    let mut vouchable = None;
-    for (name, value) in parameters {
+    let of_parameter = |(name, value): &(&str, &str)| {
         let word = value.to_ascii_lowercase();
         let is_on = ["1", "yes", "on", "true"].contains(&word.as_str());
         // The agents take both spellings.
-        match name.replace('-', "_").as_str() {
-            "network_fencing" if is_on => {
-                return found(format!("only isolates the host, with {name}"), false);
-            }
+        let (effect, can_vouch) = match name.replace('-', "_").as_str() {
+            "network_fencing" if is_on => ("only isolates the host", false),
             "pcmk_reboot_action" | "pcmk_off_action" | "action"
                 if !["off", "reboot"].contains(&word.as_str()) =>
             {
-                return found(format!("has {name}={value}, which cuts no power"), false);
+                ("cuts no power", false)
             }
-            "missing_as_off" if is_on => {
-                vouchable = Some(format!("succeeds if it finds no host, with {name}"));
-            }
-            "earlyexit" if is_on => {
-                vouchable = Some(format!("does not wait for the reset, with {name}"));
-            }
-            _ => {}
-        }
-    }
+            "missing_as_off" if is_on => ("succeeds if it finds no host", true),
+            "earlyexit" if is_on => ("does not wait for the reset", true),
+            _ => return None,
+        };
+        let reason = format!("{effect} with {name}={value}");
+        Some(found(&reason, can_vouch, Some(name)))
+    };
     let is_known = HARD.contains(&agent) || SOFT.contains(&agent) || agent == KDUMP;
-    let unknown = || format!("has the agent {agent}, which is not known to end a host");
-    found(vouchable.or_else(|| (!is_known).then(unknown))?, true)
+    let reason = format!("has the agent {agent}, which is not known to end a host");
+    let unknown = (!is_known).then(|| found(&reason, true, None));
+    let all = parameters.iter().filter_map(of_parameter).chain(unknown);
+    all.min_by_key(|doubt| doubt.can_vouch)
 }
 
 /// Whether a fence by `agent` may be a shutdown, in which Pacemaker on the target takes part.

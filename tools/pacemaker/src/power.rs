@@ -80,6 +80,13 @@ pub(crate) fn devices<'a>(cib: &'a Element, node: &str) -> Vec<&'a Element> {
     all
 }
 
+/// Returns a power fence for `node` that its fencing levels lack, if they have none.
+pub(crate) fn left_out<'a>(cib: &'a Element, node: &str) -> Option<&'a Element> {
+    let mut all = fences::devices_for(cib, node).into_iter();
+    let found = all.find(|device| is_power_fence(cib, device));
+    found.filter(|_| devices(cib, node).is_empty())
+}
+
 /// Whether Pacemaker fences this node, and each success means that it has ended.
 pub(crate) fn always_ends(cib: &Element, node: &str) -> bool {
     table::is_fencing_on(cib) && !devices(cib, node).is_empty() && loophole(cib, node).is_none()

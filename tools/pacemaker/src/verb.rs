@@ -265,6 +265,20 @@ fn extension(
             group.id()
         ));
     }
+    for group in new
+        .section("resources")
+        .iter()
+        .filter(|_| shell == Shell::Crm)
+    {
+        if cib::own_meta(group, "target-role")
+            .is_some_and(|role| role.eq_ignore_ascii_case("stopped"))
+        {
+            let id = group.id();
+            eprintln!(
+                "replctl: warning: the output says that {id} is stopped: load it before you start {id}"
+            );
+        }
+    }
     // A member that cannot start keeps all later ones down, on every host.
     for mount in layout.new_mounts(graph).or_else(refuse)? {
         for volume in config.volumes.iter().filter(|v| v.name == mount.volume) {
@@ -280,6 +294,11 @@ fn extension(
 
 fn require_file_system(volume: &str, store: &Path, fs_type: &str) -> Result<(), Failure> {
     let has_it = |found: &Result<Option<String>, Failure>| matches!(found, Ok(Some(kind)) if kind == fs_type);
+    if !store.exists() {
+        return refuse(format!(
+            "this node lacks the volume {volume}: first run replctl adjust --all"
+        ));
+    }
     let look = || blkid::kind(store);
     match poll(WRITE_BACK_WAIT, STORE_PAUSE, look, has_it)? {
         Some(kind) if kind == fs_type => Ok(()),

@@ -28,14 +28,22 @@ pub(crate) fn lack_of_power_fence(cib: &Element, hosts: &[String]) -> Option<Pro
         .or_else(lack)
 }
 
-/// Names a way to fence one of `hosts` that keeps all its fences from counting. `fence_repl` alone is
-/// no such way, because nobody takes it for a power fence.
+/// Says why the devices of one of `hosts` do not let the other host continue. `fence_repl` alone is no
+/// such fault, because nobody takes it for a power fence.
 pub(crate) fn void_fence(cib: &Element, hosts: &[String]) -> Option<Problem> {
     hosts.iter().find_map(|host| {
+        if let Some(device) = power::left_out(cib, host) {
+            let id = device.id();
+            let text = format!("two hosts do not fail over, because no fencing level of {host} has {id}");
+            return Some(manual(text, format!("add a further level with {id} for {host}")));
+        }
         let (found, has_power) = (power::loophole(cib, host)?, !power::devices(cib, host).is_empty());
         let (name, reason) = (found.name(), &found.doubt.reason);
         let remedy = match found.device {
             Some(device) if !has_power && fences::is_ours(device) => return None,
+            _ if let Some(parameter) = &found.doubt.parameter => {
+                format!("remove {parameter} from {name}")
+            }
             _ if !has_power => PAIR_REMEDIES.to_owned(),
             Some(_) => {
                 format!("remove {name}, or use it only in fencing levels that also have a power fence")

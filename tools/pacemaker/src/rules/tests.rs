@@ -604,7 +604,7 @@ fn two_hosts_need_a_fence_that_always_cuts_the_power() {
     let (on_a, on_b, on_all) = ("target='a'", "target='b'", "target-pattern='x.*'");
     let lack = "add a witness, or a power fence under Pacemaker";
     let pings = "can leave it running: k only sends pings: remove k";
-    let cases: [(Pairs<'_>, Pairs<'_>, &[&str]); 14] = [
+    let cases: [(Pairs<'_>, Pairs<'_>, &[&str]); 15] = [
         (&[power], &[], &[]),
         (&[], &[], &[lack]),
         (&[dump], &[], &[lack]),
@@ -618,7 +618,12 @@ fn two_hosts_need_a_fence_that_always_cuts_the_power() {
         (&[("p", "fence_apc pcmk_host_list=a")], &[], &["of b, so"]),
         (&[power, dump], &[], &[]),
         (&[power, dump], &[(on_a, "k"), (on_a, "p")], &[]),
-        (&[power, dump], &[(on_a, "k")], &["of a, so"]),
+        (&[power, dump], &[(on_a, "k")], &["level of a has p"]),
+        (
+            &[("p", "fence_apc action=on")],
+            &[],
+            &["remove action from p"],
+        ),
         (&[power, ping], &[], &[pings]),
         (&[power, ping], &[(on_a, "k,p"), (on_b, "k,p")], &[]),
         (
