@@ -29,10 +29,10 @@ pub mod unix;
 pub(crate) mod waiting;
 pub(crate) mod worker;
 
+pub use data_path::host::{bounded, inspect, lock, loops, lossy};
 pub(crate) use data_path::host::{
     cached, clock, cpu_budget, durable, file_id, hang_up, mount_table, mounts,
 };
-pub use data_path::host::{inspect, lock, loops, lossy};
 
 /// Returns the host name, which is the default node name.
 ///

@@ -26,5 +26,7 @@ use data_path::channel;
 pub use channel::meters;
 #[allow(deprecated)]
 pub use compat::{handle, whole};
+#[doc(hidden)]
+pub use host::bounded;
 pub use host::{atomic_file, early_start, inspect, lock, lossy, program, shell, unix};
 pub use node::{args, attached, history, mounts, pacemaker, running, sandbox, stores};

@@ -42,3 +42,35 @@ fn the_modules_of_a_crate_form_no_circle() {
         assert_eq!(imports::in_circles(pairs), [], "in {dir} {parent:?}");
     }
 }
+
+/// Returns the lines before the unit tests, of each file of the product below `dir`.
+fn product_lines(dir: &Path) -> Vec<String> {
+    let mut lines = Vec::new();
+    for entry in dir.read_dir().unwrap() {
+        let path = entry.unwrap().path();
+        let name = path.file_stem().unwrap().to_str().unwrap();
+        if name.starts_with("test") || ["demo", "floors", "io_trace", "page"].contains(&name) {
+        } else if path.is_dir() {
+            lines.extend(product_lines(&path));
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            let text = std::fs::read_to_string(&path).unwrap();
+            let product = text
+                .lines()
+                .take_while(|line| !line.ends_with("mod tests {"));
+            lines.extend(product.map(|line| format!("{}: {line}", path.display())));
+        }
+    }
+    lines
+}
+
+#[test]
+fn no_file_is_read_without_a_limit() {
+    let tools = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut lines = [
+        product_lines(tools),
+        product_lines(&tools.join("../nbd-server")),
+    ]
+    .concat();
+    lines.retain(|line| line.contains("fs::read(") || line.contains("fs::read_to_string"));
+    assert!(lines.is_empty(), "use the module bounded: {lines:#?}");
+}

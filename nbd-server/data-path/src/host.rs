@@ -1,5 +1,6 @@
 //! The operating system: files and their sizes, block devices, mounts, locks and the clock.
 
+pub mod bounded;
 pub mod cached;
 pub mod clock;
 pub mod cpu_budget;

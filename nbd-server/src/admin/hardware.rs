@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Node;
+use crate::host::bounded;
 
 /// The most addresses of one host that are reported or kept.
 pub const ADDRESSES_MAX: usize = 64;
@@ -38,7 +39,7 @@ impl KnownHosts {
     /// Reads the file of a node. If that is missing or damaged, no host is known.
     #[must_use]
     pub fn load(node: &Node) -> Self {
-        let bytes = std::fs::read(Self::path(node)).unwrap_or_default();
+        let bytes = bounded::read(Self::path(node)).unwrap_or_default();
         serde_json::from_slice(&bytes).unwrap_or_default()
     }
 

@@ -26,6 +26,7 @@ use crate::admin::{AdminError, ExitCode};
 use crate::control::common::Context;
 use crate::control::runtime;
 use crate::host::atomic_file;
+use crate::host::bounded;
 use crate::host::threads::spawn_awaited;
 
 /// A job that has not resumed this long after its hold ended has probably crashed, and no longer
@@ -121,7 +122,7 @@ impl Holds {
     /// Reads the jobs that were outstanding when `repld` last ran.
     pub(super) fn load(cx: &Rc<Context>) -> Self {
         let path = cx.node().data_dir.join("holds.json");
-        let text = std::fs::read(&path).unwrap_or_default();
+        let text = bounded::read(&path).unwrap_or_default();
         let saved: Jobs = serde_json::from_slice(&text).unwrap_or_default();
         let mut jobs = saved.clone();
         jobs.hold_ended(now_s());

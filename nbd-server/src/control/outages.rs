@@ -18,6 +18,7 @@ use crate::admin::service::{CallShare, Outage, Remedy, ReturnedCalls};
 use crate::control::common::news::{Ending, Recovery, Totals};
 use crate::control::common::{Context, resource_event};
 use crate::control::runtime;
+use crate::host::bounded;
 use crate::host::durable;
 
 /// The most outages that are read from one report, and that wait for the notify command.
@@ -50,7 +51,7 @@ impl Outages {
     pub(super) fn load(cx: &Rc<Context>) -> Self {
         let file = cx.node().run_dir.join("outages.json");
         // Without the file, an outage is at worst reported again.
-        let bytes = std::fs::read(&file).unwrap_or_default();
+        let bytes = bounded::read(&file).unwrap_or_default();
         Self {
             cx: Rc::clone(cx),
             ledger: RefCell::new(serde_json::from_slice(&bytes).unwrap_or_default()),

@@ -9,7 +9,6 @@ mod damage;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
@@ -31,6 +30,7 @@ use crate::channel::Snapshot;
 use crate::config::{Config, NodeRole};
 use crate::control::common::{Context, percent};
 use crate::host::atomic_file;
+use crate::host::bounded;
 use crate::host::threads::{lock, spawn};
 use crate::host::ticks::tick;
 
@@ -117,7 +117,7 @@ impl Dates {
         let node = &config.nodes[me];
         let file = node.verify_file();
         let every = config.scrub.every.filter(|_| node.role == NodeRole::Data);
-        let read = fs::read(&file);
+        let read = bounded::read(&file);
         let saved = serde_json::from_slice(read.as_deref().unwrap_or_default()).ok();
         if read.is_ok() && saved.is_none() {
             tracing::warn!(

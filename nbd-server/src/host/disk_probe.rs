@@ -21,6 +21,7 @@ use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use nix::libc;
 use nix::sys::statvfs::{FsFlags, fstatvfs};
 
+use crate::host::bounded;
 use crate::host::threads::lock;
 use crate::host::ticks::tick;
 use crate::host::worker::Worker;
@@ -245,7 +246,7 @@ impl Probe {
 
     fn check_device(&mut self, device: &Path, number: u64, now: Instant) -> Result<(), Cause> {
         let (major, minor) = (libc::major(number), libc::minor(number));
-        let flag = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/ro"));
+        let flag = bounded::text(format!("/sys/dev/block/{major}:{minor}/ro"));
         if flag.is_ok_and(|flag| flag.trim() == "1") {
             return Err(Cause::ReadOnly);
         }

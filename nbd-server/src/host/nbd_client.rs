@@ -15,6 +15,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use crate::host::bounded;
 use crate::host::lossy;
 use crate::host::send_queues::SocketId;
 
@@ -133,7 +134,7 @@ impl Peer {
         }
         // With TLS, the socket belongs to a proxy that the client has forked, and that has left its
         // parent. Both still have the same command line, and the same random addresses in `auxv`.
-        let image = |pid| read(pid, "cmdline").zip(fs::read(format!("/proc/{pid}/auxv")).ok());
+        let image = |pid| read(pid, "cmdline").zip(bounded::read(format!("/proc/{pid}/auxv")).ok());
         only_twin(owner, &clients, image)
     }
 }

@@ -3,6 +3,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
+use crate::host::bounded;
+
 use nix::libc::{IFA_F_DADFAILED, IFA_F_DEPRECATED, IFA_F_PERMANENT, IFA_F_TEMPORARY};
 
 /// Any port will do, because no packet is sent.
@@ -18,7 +20,7 @@ pub(crate) fn near(neighbour: IpAddr) -> Option<IpAddr> {
             Some(socket.local_addr().ok()?.ip())
         }
         IpAddr::V6(neighbour) => {
-            let table = std::fs::read_to_string("/proc/self/net/if_inet6").ok()?;
+            let table = bounded::text("/proc/self/net/if_inet6").ok()?;
             lasting_v6(&table, neighbour).map(IpAddr::V6)
         }
     }

@@ -14,6 +14,7 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use super::bounded;
 use super::child::{self, Waited};
 
 /// How a program is ended if it is late or cancelled.
@@ -54,12 +55,14 @@ pub struct Runner<'a> {
     pub capture: Capture,
     /// The most that is kept of each stream.
     pub output_bytes_max: u64,
+    /// A program that has more in a stream is ended, and its run fails.
+    pub refused_above_mib: u64,
     /// Starts the program.
     pub spawn: fn(&mut Command) -> io::Result<Child>,
 }
 
 impl Runner<'_> {
-    /// Keeps all output, and kills only the program itself, without waiting for it.
+    /// Keeps all output up to the usual limit, and kills only the program itself, without waiting for it.
     #[must_use]
     pub fn within(limit: Duration) -> Self {
         Self {
@@ -69,6 +72,7 @@ impl Runner<'_> {
             awaits_killed: false,
             capture: Capture::Apart,
             output_bytes_max: u64::MAX,
+            refused_above_mib: bounded::MIB_MAX,
             spawn: Command::spawn,
         }
     }
@@ -92,7 +96,7 @@ impl Runner<'_> {
     /// Like [`Self::finish`], but also returns the output of a program that was killed.
     ///
     /// # Errors
-    /// Fails if the program cannot be started.
+    /// Fails if the program cannot be started, or prints too much.
     pub fn run(&self, command: &mut Command) -> io::Result<(Waited, Output)> {
         let logs = match self.capture {
             Capture::Apart => vec![file_with(b"")?, file_with(b"")?],
@@ -108,8 +112,8 @@ impl Runner<'_> {
         let mut program = (self.spawn)(command)?;
         let waited = child::wait(&program, self.limit, || {
             // A program that prints without end must not fill the memory.
-            logs.iter().for_each(|log| drop(self.trim(log)));
-            (self.cancel)(&program)
+            let is_refused = |log| self.trim(log).is_err();
+            logs.iter().any(is_refused) || (self.cancel)(&program)
         });
         let (waited, status) = match child::has_ended(&program) {
             true => (Waited::Exited, program.wait()?),
@@ -148,7 +152,11 @@ impl Runner<'_> {
         if bytes > self.output_bytes_max {
             log.set_len(self.output_bytes_max)?;
         }
-        Ok(bytes.min(self.output_bytes_max))
+        let (kept, mib) = (bytes.min(self.output_bytes_max), self.refused_above_mib);
+        match kept > mib << 20 {
+            true => Err(io::Error::other(format!("it prints over {mib} MiB"))),
+            false => Ok(kept),
+        }
     }
 
     fn contents(&self, log: &File) -> io::Result<Vec<u8>> {
@@ -173,6 +181,12 @@ mod tests {
     use std::io::Read;
 
     use super::*;
+
+    #[test]
+    fn a_program_that_prints_without_end_is_refused() {
+        let ran = Runner::within(Duration::MAX).finish(&mut Command::new("yes"));
+        assert_eq!(ran.unwrap_err().to_string(), "it prints over 64 MiB");
+    }
 
     const LONG: Duration = Duration::from_secs(600);
 

@@ -14,6 +14,7 @@ use crate::admin::{
     Advice, Code, Connection, DiskState, Finding, Membership, PeerStatus, Role, Severity, Status,
 };
 use crate::config::{Config, Node, NodeRole};
+use crate::host::bounded;
 use crate::host::shell::quoted;
 use crate::tls::identity::replctl;
 
@@ -146,7 +147,7 @@ impl Progress {
             #[serde(flatten)]
             rest: Progress,
         }
-        let stored: Stored = match std::fs::read(record_path(node)) {
+        let stored: Stored = match bounded::read(record_path(node)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             bytes => serde_json::from_slice(&bytes?)?,
         };

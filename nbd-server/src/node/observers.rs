@@ -18,6 +18,7 @@ use crate::admin::service::ServiceReport;
 use crate::config::history::History;
 use crate::config::service::ServiceConfig;
 use crate::config::{Config, Node, compare};
+use crate::host::bounded;
 use crate::host::memo::Memo;
 use crate::host::mount_table;
 use crate::host::threads::lock;
@@ -181,7 +182,7 @@ fn containers(config: &Config, node: &Node) -> Seen<Containers> {
     if !units.any(|unit| containers::is_unit(unit)) {
         return Err("its config lists none".to_owned());
     }
-    let bytes = std::fs::read(containers::path(&node.run_dir)).unwrap_or_default();
+    let bytes = bounded::read(containers::path(&node.run_dir)).unwrap_or_default();
     serde_json::from_slice(&bytes).map_err(|_| "its auto-failover has not reported them")?
 }
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::admin::facts::Seen;
 use crate::config::Node;
+use crate::host::bounded;
 use crate::host::lossy;
 
 /// The directory for the resource agents' state, unless `HA_RSCTMP` names another.
@@ -48,7 +49,7 @@ fn has_started(directory: &Path, socket: &Path) -> bool {
         let name = name.to_string_lossy();
         name.starts_with("replicator-volume-")
             && name.ends_with(".socket")
-            && fs::read_to_string(entry.path()).is_ok_and(|text| Path::new(text.trim()) == socket)
+            && bounded::text(entry.path()).is_ok_and(|text| Path::new(text.trim()) == socket)
     })
 }
 

@@ -18,6 +18,7 @@ use crate::admin::protocol::{Request, Response};
 use crate::admin::{Advice, Code, Finding, Severity};
 use crate::config::section::Parts;
 use crate::config::{Config, Node, compare};
+use crate::host::bounded;
 use crate::host::unit_properties::Property;
 use crate::host::{own_address, units};
 use crate::node::running;
@@ -62,7 +63,7 @@ pub(crate) struct Stored {
 }
 
 pub(crate) fn stored(node: &Node) -> io::Result<Stored> {
-    match std::fs::read(record_path(node)) {
+    match bounded::read(record_path(node)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Stored::default()),
         bytes => Ok(serde_json::from_slice(&bytes?)?),
     }

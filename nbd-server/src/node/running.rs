@@ -18,6 +18,7 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Config, decode};
+use crate::host::bounded;
 use crate::host::mounts::real;
 use crate::host::threads::lock;
 use crate::node::args::Args;
@@ -67,7 +68,7 @@ pub fn find(file: &Path, node: &str) -> Option<Running> {
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
     // Reading the command line of an arbitrary process can block; reading its name cannot.
     let is_repld = |pid: &i32| {
-        std::fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with(b"repld"))
+        bounded::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with(b"repld"))
     };
     pids.filter(is_repld).find_map(|pid| {
         config_file(pid).filter(|own| real(own) == wanted && sees_same_directory(pid, &wanted))?;
@@ -93,7 +94,7 @@ pub fn published_text(pid: i32, node: &str) -> Option<String> {
 /// Returns the config that this process has published.
 pub(crate) fn own(file: &Path) -> Option<Config> {
     let copy = lock(&COPY);
-    let bytes = std::fs::read(format!("/proc/self/fd/{}", copy.as_ref()?.as_raw_fd())).ok()?;
+    let bytes = bounded::read(format!("/proc/self/fd/{}", copy.as_ref()?.as_raw_fd())).ok()?;
     drop(copy);
     Config::parse(
         file,
@@ -118,7 +119,7 @@ fn sees_same_directory(pid: i32, file: &Path) -> bool {
 /// Returns the config file that process `pid`, a `repld` of any version, was started with.
 #[must_use]
 pub fn config_file(pid: i32) -> Option<PathBuf> {
-    let line = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    let line = bounded::read(format!("/proc/{pid}/cmdline")).ok()?;
     let words = line.strip_suffix(b"\0")?.split(|byte| *byte == 0);
     let file = Args::try_parse_from(words.map(OsStr::from_bytes))
         .ok()?
@@ -135,5 +136,5 @@ fn config_copy(pid: i32) -> Option<ConfigCopy> {
     let fds = std::fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
     fds.map(|fd| fd.path())
         .filter(|fd| std::fs::read_link(fd).is_ok_and(|target| target == Path::new(&name)))
-        .find_map(|fd| serde_json::from_slice(&std::fs::read(fd).ok()?).ok())
+        .find_map(|fd| serde_json::from_slice(&bounded::read(fd).ok()?).ok())
 }

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use crate::config::Node;
 use crate::config::undo::Settings;
+use crate::host::bounded;
 use crate::host::{atomic_file, durable};
 
 impl Node {
@@ -19,7 +20,7 @@ impl Node {
 
     /// Returns the recorded settings. There are none while undo is off, or after version 0.7.0.
     pub(crate) fn recorded_undo(&self) -> Option<Settings> {
-        serde_json::from_slice(&std::fs::read(self.undo_record_path()).ok()?).ok()
+        serde_json::from_slice(&bounded::read(self.undo_record_path()).ok()?).ok()
     }
 
     /// Records this node's undo settings, unless the record has them. May block on a disk.

@@ -21,6 +21,7 @@ use super::cluster::Cluster;
 use super::enrolment::Enrolment;
 use super::trust::Trust;
 use crate::admin::roster::Roster;
+use crate::host::bounded;
 use crate::host::disk_probe::{self, Fault, HANG_TIMEOUT, Progress};
 use crate::host::durable;
 use crate::host::worker::Worker;
@@ -67,7 +68,7 @@ impl Registry {
             let Some(id) = name.and_then(|name| name.strip_suffix(".toml")) else {
                 continue;
             };
-            let bytes = std::fs::read(&path).map_err(|error| error.to_string());
+            let bytes = bounded::read(&path).map_err(|error| error.to_string());
             match bytes.and_then(|bytes| Enrolment::parse(&bytes)) {
                 // The error is logged and listed.
                 Ok(enrolment) => drop(registry.start(id, enrolment).await),

@@ -13,5 +13,6 @@ pub mod nodes;
 pub mod procedure;
 pub mod system;
 pub mod ui;
+pub mod xml;
 
 pub use failure::Failure;

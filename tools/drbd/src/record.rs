@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use nbd_server::atomic_file;
+use nbd_server::bounded;
 use nbd_server::config::Node;
 use nbd_server::internal::migration::{Progress, Step, finished_path, record_path};
 use repl_base::Failure;
@@ -52,7 +53,7 @@ impl Record {
             let Some(Progress { step, .. }) = Progress::load(node)? else {
                 return Ok(None);
             };
-            let mut stored: Self = serde_json::from_slice(&std::fs::read(record_path(node))?)?;
+            let mut stored: Self = serde_json::from_slice(&bounded::read(record_path(node))?)?;
             stored
                 .boot_units
                 .extend(stored.had_drbd_unit.then(|| DRBD_UNIT.to_owned()));

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use roxmltree::{Document, Node};
+use roxmltree::Node;
 
 /// The tag of a comment, whose only attribute is its text.
 pub(crate) const COMMENT: &str = "!--";
@@ -29,8 +29,8 @@ impl Element {
         self
     }
 
-    pub fn parse(text: &str) -> Result<Self, roxmltree::Error> {
-        Ok(Self::of(Document::parse(text)?.root_element()))
+    pub fn parse(text: &str) -> Result<Self, String> {
+        Ok(Self::of(repl_base::xml::parse(text)?.root_element()))
     }
 
     fn of(node: Node<'_, '_>) -> Self {

@@ -14,6 +14,7 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::Duration;
 
+use nbd_server::bounded;
 use nbd_server::internal::host::bpf::{self, Direction, Name, Program, Variable};
 use repl_base::system::paths;
 use serde::{Deserialize, Serialize};
@@ -96,7 +97,7 @@ impl Filter {
 
     /// Returns the filter that was published, if it still exists.
     pub fn find(run_dir: &Path) -> Option<Self> {
-        let ids = serde_json::from_slice(&fs::read(run_dir.join(FILE)).ok()?).ok()?;
+        let ids = serde_json::from_slice(&bounded::read(run_dir.join(FILE)).ok()?).ok()?;
         Self::open(ids, run_dir).ok()
     }
 

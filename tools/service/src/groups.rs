@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use nbd_server::bounded;
 use repl_base::system::processes;
 
 /// The places of cgroup v2 in systemd's unified and hybrid layouts.
@@ -12,7 +13,7 @@ const MOUNTS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
 pub(crate) fn of_process(process: &str) -> Option<PathBuf> {
     let mut mounts = MOUNTS.iter().map(Path::new);
     let mount = mounts.find(|mount| mount.join("cgroup.controllers").exists())?;
-    let groups = fs::read_to_string(processes::dir(process).join("cgroup")).ok()?;
+    let groups = bounded::text(processes::dir(process).join("cgroup")).ok()?;
     Some(mount.join(groups.lines().find_map(|line| line.strip_prefix("0::/"))?))
 }
 
@@ -66,7 +67,7 @@ pub fn walk(enter: impl Fn(&Path)) -> Result<Vec<PathBuf>, String> {
 
 /// Whether the group or one of its sub-groups may have a process.
 pub fn is_populated(group: &Path) -> bool {
-    let events = fs::read_to_string(group.join("cgroup.events"));
+    let events = bounded::text(group.join("cgroup.events"));
     events.map_or_else(|_| group.exists(), |events| events.contains("populated 1"))
 }
 

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use nbd_server::bounded;
 use nbd_server::internal::admin::offer::{Port, Transport};
 
 use crate::offer::Answers;
@@ -43,7 +44,7 @@ impl Sockets {
         addresses: &[IpAddr],
         settings: &Answers,
     ) -> io::Result<Self> {
-        let range = std::fs::read_to_string(EPHEMERAL_RANGE_FILE)?;
+        let range = bounded::text(EPHEMERAL_RANGE_FILE)?;
         let mut ends = range.split_whitespace().flat_map(str::parse::<u16>);
         let (first, last) = ends
             .next()

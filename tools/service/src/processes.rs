@@ -1,13 +1,14 @@
 //! Finds processes by their control groups or their role: those of the service, the server behind
 //! the probe's port, and a package manager. Nothing here reads from a volume.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use nbd_server::bounded;
 use nbd_server::internal::admin::offer::Transport;
 use nbd_server::internal::config::Probe;
 use nix::fcntl::{FcntlArg, fcntl};
@@ -170,7 +171,7 @@ pub fn is_frozen(pid: i32, group: &Path) -> bool {
 }
 
 fn is_group_frozen(group: &Path) -> bool {
-    fs::read_to_string(group.join("cgroup.events")).is_ok_and(|events| events.contains("frozen 1"))
+    bounded::text(group.join("cgroup.events")).is_ok_and(|events| events.contains("frozen 1"))
 }
 
 /// An upgrade excuses a stopped unit, so a process of another account must not pass for one.

@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use nbd_server::bounded;
 use nbd_server::internal::config::ServiceConfig;
 use nbd_server::internal::service_run;
 use repl_base::system::paths;
@@ -53,7 +54,7 @@ impl Record {
     /// Returns `None` only if nothing is set up. After an error, the service may be running here.
     pub fn load(run_dir: &Path) -> io::Result<Option<Self>> {
         let file = service_run::path(run_dir);
-        let (kind, why) = match fs::read(&file).map(|bytes| serde_json::from_slice(&bytes)) {
+        let (kind, why) = match bounded::read(&file).map(|bytes| serde_json::from_slice(&bytes)) {
             Ok(Ok(record)) => return Ok(Some(record)),
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Ok(Err(error)) => (ErrorKind::InvalidData, error.to_string()),

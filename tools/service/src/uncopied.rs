@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
+use nbd_server::bounded;
 use nbd_server::config::Node;
 use nbd_server::internal::config::VolumeMount;
 use nbd_server::internal::protection::record_path;
@@ -29,7 +30,7 @@ impl Uncopied {
         struct Stored {
             uncopied: Uncopied,
         }
-        let bytes = std::fs::read(record_path(node)).unwrap_or_default();
+        let bytes = bounded::read(record_path(node)).unwrap_or_default();
         serde_json::from_slice(&bytes)
             .map_or_else(|_| Self::default(), |stored: Stored| stored.uncopied)
     }

@@ -7,6 +7,7 @@ mod logins;
 mod proxies;
 
 use std::net::Ipv4Addr;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 

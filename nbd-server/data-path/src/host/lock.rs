@@ -21,6 +21,7 @@ use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use nix::sys::stat::{major, minor};
 
+use crate::host::bounded;
 use crate::host::file_id::device_number;
 use crate::host::loops::{WritableLoop, writable_loop};
 use crate::host::lossy;
@@ -346,7 +347,7 @@ fn keep_qemu_from_writing(file: &File) {
 
 /// Returns the holder of the lock on a file or device node.
 fn locked_by(path: &Path) -> User {
-    let locks = std::fs::read_to_string("/proc/locks").unwrap_or_default();
+    let locks = bounded::text("/proc/locks").unwrap_or_default();
     let pid = std::fs::metadata(path)
         .ok()
         .and_then(|file| lock_holder(&locks, (file.dev(), file.ino())));

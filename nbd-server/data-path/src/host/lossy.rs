@@ -4,11 +4,13 @@
 use std::io;
 use std::path::Path;
 
+use crate::host::bounded;
+
 /// Reads a file as text, replacing invalid UTF-8 with U+FFFD.
 ///
 /// # Errors
 /// Fails if the file cannot be read.
 pub fn read(file: impl AsRef<Path>) -> io::Result<String> {
-    let bytes = std::fs::read(file)?;
+    let bytes = bounded::read(file)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }

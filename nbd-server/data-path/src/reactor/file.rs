@@ -24,6 +24,7 @@ use super::pool::{Pool, PoolBuffer};
 use super::ring::{Medium, Target};
 use super::submission;
 use super::thin::Storage;
+use crate::host::bounded;
 use crate::host::file_id::FileId;
 use crate::host::inspect;
 use crate::host::lock::{self, ClaimError};
@@ -317,7 +318,7 @@ fn skips_zeroes(metadata: &Metadata) -> bool {
 /// Reads a queue attribute of a block device from sysfs. Returns `None` for a regular file.
 fn queue_limit(metadata: &Metadata, name: &str) -> Option<u64> {
     let queue = submission::disk_in_sysfs(metadata)?.join("queue");
-    let text = std::fs::read_to_string(queue.join(name)).ok()?;
+    let text = bounded::text(queue.join(name)).ok()?;
     text.trim().parse().ok()
 }
 

@@ -71,6 +71,8 @@ mod undo_file;
 use std::io;
 use std::path::PathBuf;
 
+use crate::host::bounded;
+
 use replicator::types::{BLOCK_BYTES_U64, Time};
 
 use self::file::{BlockingReader, DirectFile, OpenError};
@@ -188,7 +190,7 @@ pub fn data_path_bytes(memory_bytes: u64) -> u64 {
 
 /// Returns the kernel's estimate of the available memory (`MemAvailable`).
 pub fn available_bytes() -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
+    let text = bounded::text("/proc/meminfo").ok()?;
     let line = text
         .lines()
         .find_map(|line| line.strip_prefix("MemAvailable:"))?;

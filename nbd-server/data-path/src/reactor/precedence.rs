@@ -15,6 +15,7 @@ use replicator::view::ReplicationState::{Established, Off};
 use replicator::view::{Role, View};
 
 use super::priority;
+use crate::host::bounded;
 use crate::host::cpu_budget::CpuBudget;
 
 /// A yielding thread is raised if it has work, and completes no turn in this time.
@@ -104,7 +105,7 @@ fn lend(shared: &Weak<Shared>, data: Pid) {
 }
 
 fn is_asleep(thread: Pid) -> bool {
-    let stat = std::fs::read_to_string(format!("/proc/self/task/{thread}/stat"));
+    let stat = bounded::text(format!("/proc/self/task/{thread}/stat"));
     stat.is_ok_and(|stat| stat.contains(") S "))
 }
 

@@ -25,13 +25,16 @@ const PAUSE_NANOS: u64 = 50_000_000;
 /// The pause after a summary could not be written.
 const RETRY_NANOS: u64 = 300_000_000_000;
 
+/// A start without a summary is only slower.
+const MIB_MAX: u64 = 1024;
+
 /// Returns the summaries beside the checksum file, the newest first. Each is read on demand.
 pub(super) fn saved(sums: &Path) -> impl Iterator<Item = Summary> {
     let written_at = |path: &Path| fs::metadata(path).and_then(|m| m.modified()).ok();
     let paths = [SUMMARY_FILE, PREVIOUS_SUMMARY_FILE].map(|name| sums.with_file_name(name));
     paths.into_iter().filter_map(move |path| {
         Some(Summary {
-            bytes: fs::read(&path).ok()?,
+            bytes: crate::host::bounded::read_within(&path, MIB_MAX).ok()?,
             // The first release updates the checksums but not the summary.
             is_newest: written_at(&path) >= written_at(sums),
         })

@@ -23,6 +23,7 @@ use replicator::store::sums::is_zero;
 pub use self::kernel::discard;
 use self::kernel::{Query, Target};
 pub use self::space::{Demand, Shortage, shortages};
+use crate::host::bounded;
 use crate::host::mounts;
 
 const SECTOR_BYTES: u64 = 512;
@@ -270,7 +271,7 @@ fn note_volume(volume: io::Result<(ThinVolume, bool)>, found: &mut Storage) -> b
 }
 
 fn attribute(device: &Path, name: &str) -> Option<String> {
-    let text = fs::read_to_string(device.join(name)).ok()?;
+    let text = bounded::text(device.join(name)).ok()?;
     Some(text.trim_end().to_owned())
 }
 
@@ -299,7 +300,7 @@ impl Provisioning {
         const LBPRZ: u8 = 0b0000_0100;
         const TYPE: u8 = 0b111;
         const THIN: u8 = 2;
-        let page = fs::read(disk.join("device/vpd_pgb2")).ok()?;
+        let page = bounded::read(disk.join("device/vpd_pgb2")).ok()?;
         let (flags, kind) = (page.get(5)?, page.get(6)?);
         // Some host adapters pass on no WRITE SAME.
         let can_zero = attribute(disk, "queue/write_zeroes_max_bytes").is_some_and(|b| b != "0");

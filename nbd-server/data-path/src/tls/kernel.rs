@@ -4,7 +4,6 @@
 //! Connections are long-lived, so kernel TLS is used only if the kernel supports key updates. Linux
 //! does from 6.14 on.
 
-use std::fs;
 use std::io::IoSliceMut;
 use std::net::{Shutdown, TcpStream};
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -20,6 +19,7 @@ use zerocopy::big_endian::U64;
 
 use super::Channel;
 use super::records::{ALERT, HANDSHAKE, KeyUpdate, RecordError, Records, Secrets};
+use crate::host::bounded;
 
 /// The kernel's TLS statistics. They include rekey counters if the kernel supports key updates.
 const COUNTERS: &str = "/proc/net/tls_stat";
@@ -165,7 +165,7 @@ fn try_install_keys(records: &Records, socket: &TcpStream) -> bool {
 
 /// Whether the kernel supports TLS key updates. Returns `None` while its TLS module is not loaded.
 pub(crate) fn renews_keys() -> Option<bool> {
-    let counters = fs::read_to_string(COUNTERS).ok()?;
+    let counters = bounded::text(COUNTERS).ok()?;
     Some(counters.contains(REKEY_COUNTER))
 }
 

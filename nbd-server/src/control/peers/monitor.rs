@@ -11,6 +11,7 @@ use super::path_probes::Haste;
 use super::paths::Outcome;
 use super::*;
 use crate::admin::paths::{PathState, PathStatus, is_named};
+use crate::host::bounded;
 use crate::host::durable;
 use crate::host::ticks::tick;
 
@@ -29,7 +30,7 @@ impl Proven {
     pub(super) fn load(node: &Node) -> Self {
         let file = node.data_dir.join("paths.json");
         // Without the file, a lost path is at worst only a notice.
-        let bytes = std::fs::read(&file).unwrap_or_default();
+        let bytes = bounded::read(&file).unwrap_or_default();
         Self {
             addresses: RefCell::new(serde_json::from_slice(&bytes).unwrap_or_default()),
             file: Mutex::new(file),

@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 
 use crate::admin::placement::{Orders, Storage};
 use crate::control::common::Context;
+use crate::host::bounded;
 use crate::host::durable;
 
 /// The pause after a failed write.
@@ -26,7 +27,7 @@ pub(super) struct Register {
 impl Register {
     pub(super) fn load(cx: &Rc<Context>) -> Self {
         let path = Orders::path(&cx.node());
-        let read = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+        let read = bounded::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
         if let Err(error) = &read
             && error.kind() != ErrorKind::NotFound
         {

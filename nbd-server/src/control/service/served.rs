@@ -11,6 +11,7 @@ use std::time::UNIX_EPOCH;
 use crate::config::Node;
 use crate::control::common::Context;
 use crate::control::runtime;
+use crate::host::bounded;
 
 /// The most by which the recorded time lags behind.
 const STEP_SECONDS: u64 = 60;
@@ -25,7 +26,7 @@ pub(super) struct Served {
 impl Served {
     pub(super) fn load(node: &Node) -> Self {
         let file = node.data_dir.join("last-served");
-        let text = std::fs::read_to_string(&file).unwrap_or_default();
+        let text = bounded::text(&file).unwrap_or_default();
         let at_seconds = Cell::new(text.trim().parse().unwrap_or(0));
         Self { file, at_seconds }
     }

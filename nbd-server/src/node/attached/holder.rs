@@ -2,8 +2,10 @@
 //!
 //! Nothing here is an interface of this crate.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::Path;
+
+use crate::host::bounded;
 
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
@@ -44,7 +46,7 @@ impl Report {
     #[must_use]
     pub fn read(record: &Path) -> Option<Self> {
         pid(record)?;
-        let text = fs::read(record.join(REPORT_FILE)).unwrap_or_default();
+        let text = bounded::read(record.join(REPORT_FILE)).unwrap_or_default();
         Some(serde_json::from_slice(&text).unwrap_or_default())
     }
 }

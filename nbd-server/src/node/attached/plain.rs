@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::read_trimmed;
 use crate::config::Node;
 use crate::host::atomic_file;
+use crate::host::bounded;
 use crate::host::nbd_client::{Client, Setup};
 use crate::host::send_queues::SocketId;
 use crate::host::shell::quoted;
@@ -90,7 +91,7 @@ pub(super) fn current(root: &Path, node: &Node) -> Vec<(Record, PathBuf)> {
     let read = |file: fs::DirEntry| {
         let block = root.join("sys/block").join(file.file_name());
         let setup = Setup::of(&block)?;
-        let record: Record = serde_json::from_slice(&fs::read(file.path()).ok()?).ok()?;
+        let record: Record = serde_json::from_slice(&bounded::read(file.path()).ok()?).ok()?;
         (record.setup == setup && record.boot == boot(root)?).then_some((record, block))
     };
     let files = fs::read_dir(directory(root, node)).into_iter().flatten();

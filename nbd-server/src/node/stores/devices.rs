@@ -12,6 +12,7 @@ use nix::sys::stat::{major, minor};
 use serde::{Deserialize, Serialize};
 
 use crate::config::Node;
+use crate::host::bounded;
 use crate::host::file_id::device_number;
 use crate::host::{atomic_file, lossy};
 
@@ -31,7 +32,7 @@ pub struct Devices {
 impl Devices {
     /// Loads the node's record. Returns an empty record if the file is missing or unreadable.
     pub fn load(node: &Node) -> Self {
-        let text = fs::read(path(node)).unwrap_or_default();
+        let text = bounded::read(path(node)).unwrap_or_default();
         serde_json::from_slice(&text).unwrap_or_default()
     }
 

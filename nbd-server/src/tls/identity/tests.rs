@@ -1,5 +1,7 @@
 //! The later check of a connection's certificates, after a reload.
 
+use std::time::Duration;
+
 use super::*;
 use crate::config::testing::Site;
 

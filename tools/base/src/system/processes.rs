@@ -20,7 +20,7 @@ pub fn dir(pid: impl Display) -> PathBuf {
 }
 
 pub fn read(pid: impl Display, file: &str) -> io::Result<String> {
-    // These files have no size, so `fs::read` would ask for it in vain, and begin with tiny reads.
+    // These files have no size, so `bounded::read` would ask for it in vain, and begin with tiny reads.
     let mut bytes = Vec::with_capacity(8 << 10);
     File::open(dir(pid).join(file))?
         .take(u64::MAX)

@@ -9,6 +9,7 @@ use std::process::Command;
 
 use nbd_server::config::size;
 use nbd_server::internal::host::durable;
+use nbd_server::internal::host::runner::Runner;
 use nbd_server::internal::protection::Kind;
 use nix::sys::statvfs::statvfs;
 use rustix::fs::ResolveFlags;
@@ -20,6 +21,8 @@ use crate::Failure;
 
 /// The exit code of rsync if files were deleted while it ran.
 const RSYNC_VANISHED: i32 = 24;
+/// rsync can print an error for each of a million files.
+const ERROR_BYTES_MAX: u64 = 64 << 10;
 /// The number of rsync's error lines that a message repeats.
 const ERROR_LINES_MAX: usize = 3;
 
@@ -210,7 +213,11 @@ pub fn copy(
 }
 
 fn run_rsync(rsync: &mut Command, lock: &File, is_live: bool) -> Result<(), Failure> {
-    let ended = lock.try_clone().and_then(|lock| rsync.stdin(lock).output());
+    let runner = Runner {
+        output_bytes_max: ERROR_BYTES_MAX,
+        ..Runner::within(std::time::Duration::MAX)
+    };
+    let ended = (lock.try_clone()).and_then(|lock| runner.finish(rsync.stdin(lock)));
     let ended = ended.map_err(cannot("run", "rsync".as_ref()))?;
     if ended.status.success() || is_live && ended.status.code() == Some(RSYNC_VANISHED) {
         return Ok(());

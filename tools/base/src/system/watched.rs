@@ -14,6 +14,8 @@ const TICK: Duration = Duration::from_millis(200);
 const GRACE: Duration = Duration::from_secs(10);
 /// Less I/O than this is no progress. A program that retries still reads and writes a little.
 const PROGRESS_BYTES: u64 = 1 << 20;
+/// restic lists ten million files in less.
+const OUTPUT_MIB_MAX: u64 = 4096;
 /// A message repeats this many of the program's last error lines.
 const ERROR_LINES_MAX: usize = 4;
 
@@ -52,6 +54,11 @@ impl Watched {
 
     /// Returns the program's output. A failure has its last error lines.
     pub fn run(&mut self, stop: Stop<'_>) -> Result<String, Failure> {
+        Ok(String::from_utf8_lossy(&self.run_for_bytes(stop)?).into_owned())
+    }
+
+    /// Like [`Self::run`], for output that is not text.
+    pub fn run_for_bytes(&mut self, stop: Stop<'_>) -> Result<Vec<u8>, Failure> {
         let name = self.name;
         self.code = None;
         stop()?;
@@ -78,6 +85,7 @@ impl Watched {
             cancel: &is_over,
             kill: Kill::AfterInterrupt(GRACE),
             awaits_killed: true,
+            refused_above_mib: OUTPUT_MIB_MAX,
             ..Runner::within(Duration::MAX)
         };
         let ran = runner.run(&mut self.command);
@@ -88,7 +96,7 @@ impl Watched {
         self.code = ended.status.code().filter(|_| !is_stalled.get());
         let how = match ended.status.success() {
             _ if is_stalled.get() => format!("no progress for {} s", patience.as_secs()),
-            true => return Ok(String::from_utf8_lossy(&ended.stdout).into_owned()),
+            true => return Ok(ended.stdout),
             false => ended.status.to_string(),
         };
         let cause = cause(&self.errors);

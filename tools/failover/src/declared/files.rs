@@ -15,6 +15,7 @@ use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use nbd_server::admin::{Code, Finding, Severity};
+use nbd_server::bounded;
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Problem;
 use nbd_server::internal::admin::files::{FilesReport, Stamp};
@@ -65,7 +66,7 @@ struct Board {
 impl Board {
     /// Keeps the last findings until the first turns, so that an update in place gives no false `ok`.
     fn resume(node: &Node) -> Self {
-        let saved = std::fs::read(node.run_dir.join(REPORT_FILE)).unwrap_or_default();
+        let saved = bounded::read(node.run_dir.join(REPORT_FILE)).unwrap_or_default();
         let report: FilesReport = serde_json::from_slice(&saved).unwrap_or_default();
         let mut of_surveyor = report.clone();
         Self {

@@ -14,6 +14,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf, absolute};
 use std::sync::LazyLock;
 
+use nbd_server::bounded;
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::host::durable;
 use repl_base::system::paths::paths_in;
@@ -117,7 +118,7 @@ fn update(root: &Path, name: &str, texts: &[(String, String)]) -> io::Result<boo
         let dir = root.join(format!("{unit}.d"));
         let file = dir.join(name);
         stale.retain(|other| *other != file);
-        if fs::read_to_string(&file).ok().as_ref() != Some(text) {
+        if bounded::text(&file).ok().as_ref() != Some(text) {
             durable::create_dirs(&dir, 0o755)?;
             durable::write(&file, text.as_bytes(), 0o644, true)?;
             has_changed = true;

@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use nbd_server::admin::service::ServiceReport;
+use nbd_server::bounded;
 use nbd_server::internal::admin::placement::Switch;
 use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::mutex::lock;
@@ -110,7 +111,7 @@ impl Brief {
     }
 
     fn load(run_dir: &Path) -> Option<Self> {
-        serde_json::from_slice(&std::fs::read(Self::path(run_dir)).ok()?).ok()
+        serde_json::from_slice(&bounded::read(Self::path(run_dir)).ok()?).ok()
     }
 
     fn keeps_calls(&self, now: Moment) -> bool {

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use nbd_server::bounded;
 use nbd_server::internal::host::ticks;
 use nix::errno::Errno;
 use nix::libc;
@@ -134,7 +135,7 @@ impl Schedule {
         let is_idle = |counts: String| counts.split_whitespace().eq(["0", "0"]);
         let is_due = self.changes.as_ref().is_none_or(take_events)
             || self.skips_left == 0
-            || !std::fs::read_to_string(&self.in_flight).is_ok_and(is_idle);
+            || !bounded::text(&self.in_flight).is_ok_and(is_idle);
         self.skips_left = if is_due { LOG_PERIODS } else { self.skips_left } - 1;
         is_due
     }

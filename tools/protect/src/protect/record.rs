@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 
+use nbd_server::bounded;
 use nbd_server::config::Node;
 use nbd_server::internal::config::VirtualAddress;
 use nbd_server::internal::host::durable;
@@ -69,7 +70,7 @@ pub(super) struct Record {
 impl Record {
     pub(super) fn load(node: &Node) -> Result<Self, Failure> {
         let path = record_path(node);
-        let read = || match std::fs::read(&path) {
+        let read = || match bounded::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             bytes => Ok(serde_json::from_slice(&bytes?)?),
         };

@@ -1,10 +1,11 @@
 //! Checks the settings that a maker's script makes only on the host on which it runs.
 
+use std::io;
 use std::path::Path;
 use std::process::Command;
-use std::{fs, io};
 
 use nbd_server::admin::Code;
+use nbd_server::bounded;
 use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::step;
@@ -28,7 +29,7 @@ pub(crate) fn problems(service: &ServiceConfig) -> Vec<Problem> {
     for bundle in among(service) {
         let (name, ports) = (bundle.name, bundle.firewalld_service);
         for (key, value) in bundle.sysctls {
-            let present = fs::read_to_string(Path::new("/proc/sys").join(key.replace('.', "/")));
+            let present = bounded::text(Path::new("/proc/sys").join(key.replace('.', "/")));
             if !present.is_ok_and(|text| text.trim() == *value) {
                 let file = format!("/etc/sysctl.d/{key}.conf");
                 let seen = format!("this host lacks a kernel setting that {name} needs");

@@ -1,9 +1,9 @@
 //! Finds a network that Corosync uses, and replication does not.
 
-use std::fs;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 
+use nbd_server::bounded;
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Problem;
 use repl_service::update_step;
@@ -16,7 +16,7 @@ pub(crate) fn step(config: &Config, node: &Node) -> Option<Problem> {
     if !nbd_server::pacemaker::manages(node) || !node.spare_addresses().is_empty() {
         return None;
     }
-    let settings = match fs::read_to_string(COROSYNC) {
+    let settings = match bounded::text(COROSYNC) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
             return Some(Problem::unchecked(COROSYNC, error));
         }

@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 
+use nbd_server::bounded;
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::{ServiceConfig, VirtualAddress};
@@ -26,7 +27,7 @@ pub(crate) fn steps(
     service: &ServiceConfig,
 ) -> Result<Vec<Problem>, Problem> {
     let unknown = |why: &dyn Display| Problem::unchecked("the settings of an older protect", why);
-    let record: serde_json::Value = match std::fs::read(record_path(node)) {
+    let record: serde_json::Value = match bounded::read(record_path(node)) {
         Ok(bytes) => serde_json::from_slice(&bytes).map_err(|why| unknown(&why))?,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(unknown(&error)),

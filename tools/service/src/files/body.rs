@@ -8,6 +8,7 @@ use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 
+use nbd_server::bounded;
 use serde::{Deserialize, Serialize};
 
 use super::state::{Kind, Place, Sum};
@@ -30,7 +31,7 @@ impl Packed {
     }
 
     pub(super) fn is_saved_in(&self, file: &Path) -> bool {
-        std::fs::read(file).is_ok_and(|saved| saved == self.0)
+        bounded::read(file).is_ok_and(|saved| saved == self.0)
     }
 
     /// Passes the bytes to a function that writes a file of a store.

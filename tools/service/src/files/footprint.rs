@@ -26,6 +26,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use nbd_server::bounded;
 use nbd_server::config::Node;
 use nbd_server::internal::host::durable;
 use nbd_server::internal::protection::Kind;
@@ -263,7 +264,7 @@ impl Footprint {
 
     /// Returns the last footprint that this host has observed or received.
     pub fn load(node: &Node) -> Option<Self> {
-        serde_json::from_slice(&std::fs::read(Self::path(node)).ok()?).ok()
+        serde_json::from_slice(&bounded::read(Self::path(node)).ok()?).ok()
     }
 
     pub fn save(&self, node: &Node) -> io::Result<()> {

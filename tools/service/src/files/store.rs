@@ -9,6 +9,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use nbd_server::bounded;
 use nbd_server::internal::config::VolumeMount;
 use nbd_server::internal::host::durable;
 use repl_base::system::anchor::{Anchor, Entry, path_of, unused_name};
@@ -104,7 +105,7 @@ impl Store {
     }
 
     pub(super) fn load<T: DeserializeOwned + Default>(&self) -> io::Result<T> {
-        match fs::read(self.path(INDEX)) {
+        match bounded::read(self.path(INDEX)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(T::default()),
             bytes => serde_json::from_slice(&bytes?).map_err(|error| {
                 let file = path_of(&self.0).read_link().unwrap_or_default().join(INDEX);
@@ -122,7 +123,7 @@ impl Store {
         used: impl Iterator<Item = &'a Sum>,
     ) -> io::Result<()> {
         let bytes = serde_json::to_vec_pretty(index)?;
-        if fs::read(self.path(INDEX)).is_ok_and(|old| old == bytes) {
+        if bounded::read(self.path(INDEX)).is_ok_and(|old| old == bytes) {
             return Ok(());
         }
         durable::write_under_lock(&self.path(INDEX), &bytes)?;

@@ -9,6 +9,7 @@ use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
 use nbd_server::admin::client::Client;
+use nbd_server::bounded;
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::files::{Stamp, summary_path};
 use nbd_server::internal::admin::{Request, Response};
@@ -66,7 +67,7 @@ pub fn fetch_text(
 impl Summary {
     pub fn publish(&self, node: &Node) -> io::Result<Stamp> {
         let (bytes, path) = (serde_json::to_vec(self)?, summary_path(&node.run_dir));
-        if !std::fs::read(&path).is_ok_and(|old| old == bytes) {
+        if !bounded::read(&path).is_ok_and(|old| old == bytes) {
             write_private(&path, &bytes)?;
         }
         Ok(Stamp::of(&bytes))

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use nbd_server::bounded;
 use nbd_server::internal::host::clock;
 use procfs::process::Stat;
 use repl_base::system::descriptors::{self, Target};
@@ -110,7 +111,7 @@ pub(crate) fn all_pids() -> io::Result<Vec<i32>> {
 pub fn pids_in(groups: &[impl AsRef<Path>]) -> io::Result<Vec<i32>> {
     let mut pids = Vec::new();
     for group in groups.iter().map(AsRef::as_ref) {
-        let own = or_absent(fs::read_to_string(group.join("cgroup.procs")))?;
+        let own = or_absent(bounded::text(group.join("cgroup.procs")))?;
         pids.extend(own.unwrap_or_default().lines().flat_map(str::parse::<i32>));
         for entry in or_absent(fs::read_dir(group))?
             .into_iter()

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use nbd_server::bounded;
 use nbd_server::config::{Config, Node, is_name};
 use nbd_server::tls::authority::{Authority, Validity, new_key};
 use nbd_server::tls::files::date;
@@ -188,7 +189,7 @@ pub(super) fn nodes(
     // Reuse an existing authority, so that hosts with old certificates accept the new ones.
     let ca_key = dir.join("ca-key.pem");
     let mut rollback = Rollback::default();
-    let authority = match std::fs::read_to_string(&ca_key) {
+    let authority = match bounded::text(&ca_key) {
         Ok(pem) => Authority::from_key_pem(&pem).map_err(|error| {
             failed!(
                 "{} is not a key created by replctl certs nodes ({error})",

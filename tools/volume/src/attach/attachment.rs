@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use nbd_server::admin::lease::Lease;
+use nbd_server::bounded;
 use serde::{Deserialize, Serialize};
 
 use super::state::State;
@@ -28,6 +29,6 @@ pub(super) struct Attachment {
 impl Attachment {
     /// Reads the device's lease from its record.
     pub(super) fn of(state: &State) -> Option<Self> {
-        serde_json::from_slice(&std::fs::read(state.lease()).ok()?).ok()
+        serde_json::from_slice(&bounded::read(state.lease()).ok()?).ok()
     }
 }

@@ -5,6 +5,7 @@ use std::io::{ErrorKind, Seek, SeekFrom};
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use nbd_server::bounded;
 use nbd_server::internal::host::mount_table::{self, Mount};
 use nix::fcntl::OFlag;
 use repl_base::system::paths::entries_in;
@@ -37,7 +38,7 @@ fn block(device: &Path) -> Option<PathBuf> {
 
 /// Returns the trimmed text of a file in the sysfs directory of a block device.
 fn attribute(device: &Path, name: &str) -> Option<String> {
-    let text = std::fs::read_to_string(block(device)?.join(name)).ok()?;
+    let text = bounded::text(block(device)?.join(name)).ok()?;
     Some(text.trim().to_owned())
 }
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use nbd_server::bounded;
 use nbd_server::internal::host::child::{self, Waited};
 use nbd_server::internal::host::mount_table;
 use nix::sys::signal::{Signal, kill};
@@ -114,7 +115,7 @@ pub(super) fn attach(
 }
 
 fn read_log(state: &State) -> String {
-    fs::read_to_string(state.log()).unwrap_or_default()
+    bounded::text(state.log()).unwrap_or_default()
 }
 
 fn await_mount(child: &mut Child, state: &State, deadline: Instant) -> Result<(), Failure> {
@@ -134,9 +135,9 @@ fn await_mount(child: &mut Child, state: &State, deadline: Instant) -> Result<()
 ///
 /// The pid may have been reused, even by another nbdfuse, so the command line is compared too.
 fn process(state: &State) -> Option<i32> {
-    let pid = fs::read_to_string(state.pid()).ok()?;
+    let pid = bounded::text(state.pid()).ok()?;
     let pid = pid.trim().parse::<i32>().ok().filter(|pid| *pid > 1)?;
-    let words = fs::read(processes::dir(pid).join("cmdline")).ok()?;
+    let words = bounded::read(processes::dir(pid).join("cmdline")).ok()?;
     let volume = state.volume();
     let is_match = |word: &[u8]| word == volume.as_os_str().as_bytes();
     words.split(|byte| *byte == 0).any(is_match).then_some(pid)
@@ -144,9 +145,9 @@ fn process(state: &State) -> Option<i32> {
 
 /// Reads a sysfs attribute of the recorded loop device.
 fn loop_attribute(state: &State, what: &str) -> Option<String> {
-    let device = fs::read_to_string(state.loop_device()).ok()?;
+    let device = bounded::text(state.loop_device()).ok()?;
     let name = Path::new(device.trim()).file_name()?;
-    fs::read_to_string(Path::new("/sys/block").join(name).join(what)).ok()
+    bounded::text(Path::new("/sys/block").join(name).join(what)).ok()
 }
 
 /// Records the loop device's `diskseq`. The kernel reuses device names, but never this number.
@@ -161,10 +162,10 @@ fn record_diskseq(state: &State) {
 pub(super) fn live_loop_device(state: &State) -> Option<PathBuf> {
     let backing = loop_attribute(state, "loop/backing_file")?;
     // After nbdfuse has exited, the backing file has lost its path, and only `diskseq` matches.
-    let number = fs::read_to_string(state.sequence()).ok();
+    let number = bounded::text(state.sequence()).ok();
     let is_match = backing.starts_with(state.volume().to_str()?)
         || number.is_some_and(|number| loop_attribute(state, "diskseq") == Some(number));
-    let device = fs::read_to_string(state.loop_device()).ok()?;
+    let device = bounded::text(state.loop_device()).ok()?;
     is_match.then(|| PathBuf::from(device.trim()))
 }
 
@@ -205,7 +206,7 @@ pub(super) fn detach(state: &State, force: bool) -> Result<Detached, Failure> {
         // Keep the link: the operator or cluster manager finds the mount by this name.
         return Ok(Detached::StillInUse);
     }
-    let kept = fs::read_to_string(state.loop_device()).ok();
+    let kept = bounded::text(state.loop_device()).ok();
     let target = fs::read_link(device).ok();
     if target.is_some() && target == kept.map(|kept| PathBuf::from(kept.trim())) {
         let _ = fs::remove_file(device);

@@ -46,6 +46,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use nbd_server::admin::client::{as_it_runs, status_of};
+use nbd_server::bounded;
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::migration::Progress;
 use repl_base::Failure;
@@ -349,7 +350,7 @@ fn create_device(
 /// Warns if a device was attached before with another block size than the requested one.
 fn warn_of_other_block_size(device: &Path, requested_bytes: u32) {
     let file = nbd_device::attribute(&real(device), "queue/logical_block_size");
-    let text = std::fs::read_to_string(file).unwrap_or_default();
+    let text = bounded::text(file).unwrap_or_default();
     if let Ok(bytes) = text.trim().parse::<u32>()
         && bytes != requested_bytes
     {

@@ -1,9 +1,10 @@
 //! Reads and opens one of the kernel's NBD devices.
 
 use std::ffi::OsStr;
-use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+
+use nbd_server::bounded;
 
 use super::netlink::Nbd;
 
@@ -18,7 +19,7 @@ pub(super) fn attribute(device: &Path, name: &str) -> PathBuf {
 
 /// Returns the identifier that the device was connected with, if any.
 pub(super) fn identifier(device: &Path) -> Option<String> {
-    let text = fs::read_to_string(attribute(device, "backend")).ok()?;
+    let text = bounded::text(attribute(device, "backend")).ok()?;
     Some(text.trim_end().to_owned()).filter(|text| !text.is_empty())
 }
 
@@ -32,6 +33,6 @@ pub(super) fn netlink(device: &Path, identifier: Option<String>) -> io::Result<N
 /// Returns the pid of the process that attached the device, or `None` if it is not attached. The
 /// process may have exited since.
 pub(super) fn attaching_pid(device: &Path) -> Option<String> {
-    let pid = fs::read_to_string(attribute(device, "pid")).ok()?;
+    let pid = bounded::text(attribute(device, "pid")).ok()?;
     Some(pid.trim().to_owned())
 }

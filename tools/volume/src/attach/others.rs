@@ -9,6 +9,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use nbd_server::bounded;
 use nbd_server::internal::host::mount_table;
 use nbd_server::lossy;
 use nbd_server::shell::quoted;
@@ -104,7 +105,7 @@ fn foreign_devices() -> impl Iterator<Item = ForeignDevice> {
     let mounts = mount_table::read().unwrap_or_default();
     blocks.filter_map(move |block| {
         let device = Path::new("/dev").join(block.file_name());
-        let read_only = fs::read_to_string(block.path().join("ro")).ok()?;
+        let read_only = bounded::text(block.path().join("ro")).ok()?;
         if read_only.trim() != "0" {
             return None;
         }

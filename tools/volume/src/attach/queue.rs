@@ -5,6 +5,7 @@
 use std::fs;
 use std::path::Path;
 
+use nbd_server::bounded;
 use nbd_server::nbd::protocol::TransmissionFlags;
 
 use super::nbd_device::attribute;
@@ -39,7 +40,7 @@ pub(super) fn configure(state: &State) {
     // The holder sets `io_timeout` itself.
     let names = SETTINGS.iter().map(|(name, _)| *name).chain(["io_timeout"]);
     let former = names.filter_map(|name| {
-        let text = fs::read_to_string(attribute(device, &format!("queue/{name}"))).ok()?;
+        let text = bounded::text(attribute(device, &format!("queue/{name}"))).ok()?;
         Some(format!("{name} {}\n", chosen(&text)))
     });
     if !state.former_queue().exists() {
@@ -52,7 +53,7 @@ pub(super) fn configure(state: &State) {
 
 /// Gives a disconnected device the values that [`configure`] found.
 pub(super) fn restore(state: &State) {
-    let Ok(former) = fs::read_to_string(state.former_queue()) else {
+    let Ok(former) = bounded::text(state.former_queue()) else {
         return;
     };
     set(state.device(), "nr_requests", DEPTH_DEFAULT);

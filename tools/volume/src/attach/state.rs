@@ -11,6 +11,7 @@ use nbd_server::admin::lease::KnownRecord;
 use nbd_server::attached::{
     FAILED_FILE, FORMER_FILE, HOLDER_FILE, ROOT, SINCE_FILE, device_of, now_ms,
 };
+use nbd_server::bounded;
 use nbd_server::internal::holder::{LOCK_FILE, REPORT_FILE, Report};
 use repl_base::Failure;
 use repl_base::system::paths::{create_private_dirs, entries_in, real};
@@ -127,13 +128,13 @@ impl State {
         if self.method() == Method::Kernel
             && let (Some(attaching_pid), Ok(kept)) = (
                 nbd_device::attaching_pid(&self.device),
-                fs::read_to_string(self.pid()),
+                bounded::text(self.pid()),
             )
             && attaching_pid != kept
         {
             return None;
         }
-        fs::read_to_string(self.dir.join("what")).ok()
+        bounded::text(self.dir.join("what")).ok()
     }
 
     /// Returns the two lines of [`Self::recorded`]. A device that was detached by force has none.
@@ -178,7 +179,7 @@ impl State {
 
     /// Returns the text of [`Self::record_command`], if a failover command uses the device.
     pub(super) fn command(&self) -> Option<String> {
-        fs::read_to_string(self.dir.join("command")).ok()
+        bounded::text(self.dir.join("command")).ok()
     }
 
     /// Returns whether the device has a record, even an incomplete one.
@@ -233,7 +234,7 @@ impl State {
 
     /// Returns the reason why the device must never reconnect, if there is one.
     pub(super) fn failure(&self) -> Option<String> {
-        fs::read_to_string(self.dir.join(FAILED_FILE)).ok()
+        bounded::text(self.dir.join(FAILED_FILE)).ok()
     }
 
     pub(super) fn record_report(&self, report: &Report) -> io::Result<()> {
@@ -248,7 +249,7 @@ impl State {
     }
 
     pub(super) fn known_record(&self) -> Option<KnownRecord> {
-        serde_json::from_slice(&fs::read(self.dir.join(KNOWN_FILE)).ok()?).ok()
+        serde_json::from_slice(&bounded::read(self.dir.join(KNOWN_FILE)).ok()?).ok()
     }
 
     /// Replaces a file of the record, so that no reader sees a part of it.

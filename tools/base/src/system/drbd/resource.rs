@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use nbd_server::config::{Config, Node};
 use nbd_server::inspect::inspect;
-use roxmltree::{Document, Node as Element};
+use roxmltree::Node as Element;
 
 use crate::Failure;
 use crate::system::drbd::drbdadm;
@@ -97,7 +97,7 @@ impl Resource {
     /// Returns a resource in `dump-xml all` that has a device of this one as its disk.
     pub fn stacked_on_top(&self, all: &str) -> Option<String> {
         let all = well_formed(all);
-        let all = Document::parse(&all).ok()?;
+        let all = crate::xml::parse(&all).ok()?;
         let disks = || self.hosts.iter().flat_map(|host| &host.disks);
         let is_ours = |e: Element<'_, '_>| {
             e.has_tag_name("disk") && disks().any(|disk| e.text() == Some(&disk.device()))
@@ -111,7 +111,7 @@ impl Resource {
         let xml = well_formed(&drbdadm(&["dump-xml"], "all").unwrap_or_default());
         let own = self.hosts.iter().flat_map(|host| &host.addresses);
         let mut ports = Vec::from_iter(own.map(SocketAddr::port));
-        let Ok(all) = Document::parse(&xml) else {
+        let Ok(all) = crate::xml::parse(&xml) else {
             return (ports, 0);
         };
         let port = |element: Element<'_, '_>| element.attribute("port")?.parse::<u16>().ok();
@@ -122,7 +122,8 @@ impl Resource {
 
     pub fn parse(name: &str, xml: &str) -> Result<Self, String> {
         let xml = well_formed(xml);
-        let document = Document::parse(&xml).map_err(|e| format!("drbdadm printed no XML: {e}"))?;
+        let document =
+            crate::xml::parse(&xml).map_err(|e| format!("drbdadm printed no XML: {e}"))?;
         let root = document.root_element();
         for element in root.descendants() {
             if element.has_tag_name("proxy") {

@@ -1,9 +1,10 @@
 //! This host's copy of the record. The copy with the greatest version replaces the others.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 
+use nbd_server::bounded;
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Request;
 use nbd_server::internal::admin::offer::record_path;
@@ -28,7 +29,7 @@ pub(super) struct RecordCopy {
 impl RecordCopy {
     /// A missing or damaged file has version 0, so any peer's copy replaces it.
     pub(super) fn load(node: &Node) -> Self {
-        let bytes = fs::read(record_path(node)).unwrap_or_default();
+        let bytes = bounded::read(record_path(node)).unwrap_or_default();
         let record: Record = serde_json::from_slice(&bytes).unwrap_or_default();
         Self {
             saved: record.clone(),

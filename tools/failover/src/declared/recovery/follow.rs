@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use nbd_server::admin::service::{CallShare, Outage, Remedy, ReturnedCalls};
+use nbd_server::bounded;
 use repl_base::system::mutex::lock;
 use repl_base::system::{paths, step};
 use repl_service::protocols::freeswitch::console::Console;
@@ -33,7 +34,7 @@ impl Start {
     }
 
     pub(super) fn load(run_dir: &Path) -> Option<Self> {
-        serde_json::from_slice(&std::fs::read(Self::path(run_dir)).ok()?).ok()
+        serde_json::from_slice(&bounded::read(Self::path(run_dir)).ok()?).ok()
     }
 
     pub(super) fn save(&self, run_dir: &Path) -> Result<(), String> {

@@ -8,6 +8,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use nbd_server::bounded;
 use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::paths::{paths_in, settings_text};
 use repl_base::system::processes;
@@ -38,7 +39,7 @@ fn members() -> Vec<PathBuf> {
     let groups = repl_service::processes::groups_of(&[UNIT.to_owned()]).unwrap_or_default();
     let lists = groups
         .iter()
-        .flat_map(|group| fs::read_to_string(group.join("cgroup.procs")));
+        .flat_map(|group| bounded::text(group.join("cgroup.procs")));
     String::from_iter(lists)
         .lines()
         .map(processes::dir)
@@ -47,7 +48,7 @@ fn members() -> Vec<PathBuf> {
 
 fn watches(members: &[PathBuf], wanted: &[FileId]) -> bool {
     let descriptors = members.iter().flat_map(|dir| paths_in(dir.join("fdinfo")));
-    let text = String::from_iter(descriptors.flat_map(fs::read_to_string));
+    let text = String::from_iter(descriptors.flat_map(bounded::text));
     let present = Vec::from_iter(text.lines().filter_map(watched));
     wanted.iter().all(|file| present.contains(file))
 }

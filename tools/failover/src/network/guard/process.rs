@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use nbd_server::admin::Role;
 use nbd_server::admin::client::Client;
+use nbd_server::bounded;
 use nbd_server::internal::admin::{Request, Response};
 use nbd_server::internal::host::priority;
 use nbd_server::restart;
@@ -347,7 +348,7 @@ pub(super) fn others(admin_socket: &Path) -> Vec<(Pid, OwnedFd)> {
     let network = fs::read_link(processes::dir("self").join("ns/net")).ok();
     let guard = |pid| {
         let (dir, pid) = (processes::dir(pid), Pid::from_raw(pid)?);
-        let read = |file| fs::read(dir.join(file)).ok();
+        let read = |file| bounded::read(dir.join(file)).ok();
         if pid == getpid() || read("comm")?.trim_ascii_end() != NAME.to_bytes() {
             return None;
         }

@@ -1,10 +1,11 @@
 //! Installs the backup's local settings.
 
-use std::fs::{self, Permissions};
+use std::fs::Permissions;
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
+use nbd_server::bounded;
 use nbd_server::internal::host::durable;
 use repl_base::Failure;
 use repl_base::procedure::{Plan, Procedure};
@@ -73,7 +74,7 @@ pub(super) fn stage<'a>(
 pub(super) fn install_staged(config_file: &Path) -> Result<(), Failure> {
     let path = staged(config_file);
     let read = || -> io::Result<Vec<(Setting, Vec<u8>)>> {
-        Ok(serde_json::from_slice(&fs::read(&path)?)?)
+        Ok(serde_json::from_slice(&bounded::read(&path)?)?)
     };
     let mut all = read().map_err(cannot("read", &path))?.into_iter();
     all.try_for_each(|(setting, bytes)| install(&Setting { bytes, ..setting }, config_file))
@@ -127,6 +128,8 @@ impl Procedure for OnlySettings<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::path::Path;
 
+use nbd_server::bounded;
 use nbd_server::config::Config;
 use nbd_server::internal::config::{ServiceConfig, VirtualAddress};
 use repl_base::Failure;
@@ -129,7 +130,7 @@ pub(super) fn rebind_asterisk(copy: &Path, shown: &Path, moves: &Moves) -> Resul
     })?;
     for path in files {
         let file = Anchor::open(&path).map_err(cannot("read", &path))?;
-        let old = std::fs::read(file.path()).map_err(cannot("read", &path))?;
+        let old = bounded::read(file.path()).map_err(cannot("read", &path))?;
         let mut new = Vec::<u8>::new();
         let name = shown.join(path.strip_prefix(copy).unwrap_or(&path));
         let name = repl_base::text::line(name.display());

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
+use nbd_server::bounded;
 use nbd_server::config::size;
 use nbd_server::internal::host::lock_file;
 use repl_base::Failure;
@@ -219,7 +220,7 @@ impl Source {
 
     /// Whether an earlier run has left the complete download in `dir`.
     pub(super) fn is_in(&self, dir: &Path) -> bool {
-        fs::read_to_string(dir.join(RECEIPT)).is_ok_and(|text| text == self.receipt())
+        bounded::text(dir.join(RECEIPT)).is_ok_and(|text| text == self.receipt())
             && self.check_totals(dir).is_ok()
     }
 

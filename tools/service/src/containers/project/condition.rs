@@ -1,9 +1,9 @@
 //! The file in which a project's unit reports to the checks. The unit stays active during `down`,
 //! because it must see the next `up`.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
+use nbd_server::bounded;
 use repl_base::system::paths;
 use serde::{Deserialize, Serialize};
 use supervisor::{Check, Probe, Sign, UnitState};
@@ -40,7 +40,7 @@ fn file(project: &Project) -> PathBuf {
 
 impl Condition {
     fn load(project: &Project) -> Option<Self> {
-        serde_json::from_slice(&fs::read(file(project)).ok()?).ok()
+        serde_json::from_slice(&bounded::read(file(project)).ok()?).ok()
     }
 
     pub(super) fn publish(&self, project: &Project) -> Result<(), String> {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use nbd_server::bounded;
 use nbd_server::internal::host::path_watch::PathWatch;
 use serde::{Deserialize, Serialize};
 
@@ -67,7 +68,7 @@ impl Ledger {
     pub(in super::super) fn peek(data_dir: &Path, watch: &PathWatch) -> Self {
         let file = Self::dir(data_dir).join(INDEX);
         watch.add_file(&file);
-        serde_json::from_slice(&std::fs::read(file).unwrap_or_default()).unwrap_or_default()
+        serde_json::from_slice(&bounded::read(file).unwrap_or_default()).unwrap_or_default()
     }
 
     /// Returns the files and links that the service is not known to have had.

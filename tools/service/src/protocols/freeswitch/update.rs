@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use nbd_server::bounded;
 use nbd_server::internal::admin::Problem;
 use repl_base::system::paths::paths_in;
 use repl_base::system::programs;
@@ -29,7 +30,7 @@ pub(crate) fn steps(is_active: bool) -> Vec<Problem> {
     }
     for file in paths_in(Path::new(UNITS_DIR).join(format!("{UNIT}.d"))) {
         if file.extension() == Some("conf".as_ref())
-            && std::fs::read_to_string(&file).is_ok_and(|text| is_from_old_guide(&text))
+            && bounded::text(&file).is_ok_and(|text| is_from_old_guide(&text))
         {
             let seen = format!("{} recovers calls without repairing them", file.display());
             let remedy = "remove that file, and core-db-dsn in switch.conf.xml. After replctl \

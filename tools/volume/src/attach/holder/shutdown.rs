@@ -11,6 +11,7 @@ use std::sync::mpsc::Sender;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use nbd_server::bounded;
 use repl_base::system::systemd;
 
 use super::{Event, spawn};
@@ -34,7 +35,7 @@ pub(super) fn watch(
     spawn("shutdown", move || {
         loop {
             sleep(PAUSE);
-            let stat = std::fs::read_to_string(attribute(&device, "stat")).unwrap_or_default();
+            let stat = bounded::text(attribute(&device, "stat")).unwrap_or_default();
             let waited = stall.length(is_connected.load(Ordering::Relaxed), &stat, Instant::now());
             if waited >= PATIENCE && systemd::is_shutting_down() {
                 let _ = events.send(Event::BlocksShutdown);

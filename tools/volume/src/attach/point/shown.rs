@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use nbd_server::bounded;
 use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::system::tree::cannot;
@@ -27,7 +28,7 @@ pub(crate) struct Shown {
 impl Shown {
     pub(in crate::attach) fn of(state: &State) -> Option<Self> {
         state.recorded().filter(|_| !state.is_force_detached())?;
-        serde_json::from_slice(&std::fs::read(state.dir().join(FILE)).ok()?).ok()
+        serde_json::from_slice(&bounded::read(state.dir().join(FILE)).ok()?).ok()
     }
 
     pub(super) fn record(&self, state: &State) -> Result<(), Failure> {

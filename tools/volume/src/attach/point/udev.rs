@@ -7,6 +7,7 @@
 use std::path::Path;
 
 use nbd_server::attached::ROOT;
+use nbd_server::bounded;
 use nbd_server::internal::host::durable;
 use repl_base::Failure;
 
@@ -76,7 +77,7 @@ pub fn hide_from_udev() -> Result<(), Failure> {
     };
     for (name, text) in files() {
         let file = udev.join(name);
-        if std::fs::read_to_string(&file).is_ok_and(|present| present == text) {
+        if bounded::text(&file).is_ok_and(|present| present == text) {
             continue;
         }
         durable::create_dirs(&udev.join("rules.d"), 0o755)
