@@ -48,7 +48,7 @@ install_hosts() {
         printf '[Service]\nStandardError=append:/failover.log\n' > "$T/log.conf"
         put $n /etc/systemd/system/replicator-failover@.service.d -m644 "$T/log.conf"
         run $n "$init"
-        init=$(grep -m 1 'replctl init.* --secret' "$T/commands.log")
+        init=$(init_for_others < "$T/commands.log")
     done
     on pbx-a "replctl certs witness" | run pbx-w "repl-witness add"
 }

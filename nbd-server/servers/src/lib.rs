@@ -66,6 +66,11 @@ pub fn database_marks() -> impl Iterator<Item = &'static str> {
     all().flat_map(|profile| profile.database_marks).copied()
 }
 
+/// Returns the names of files that show a database whose pages a hole can tear for good.
+pub fn large_page_marks() -> impl Iterator<Item = &'static str> {
+    all().flat_map(|profile| profile.large_page_marks).copied()
+}
+
 /// Returns the profiles of the phone servers.
 pub fn phones() -> impl Iterator<Item = &'static Phone> {
     all().filter_map(|profile| profile.phone.as_ref())

@@ -36,6 +36,8 @@ pub struct Profile {
     pub(crate) commit_logs: Names,
     /// A directory that has a file with one of these names holds a database.
     pub(crate) database_marks: Names,
+    /// Those marks whose database does not repair a page that a hole in its file has torn.
+    pub(crate) large_page_marks: Names,
     /// The settings on which a commit's survival depends.
     pub durability: Durability,
     /// Directories whose files the server can lose.
@@ -74,6 +76,7 @@ impl Profile {
         places: Places::NONE,
         commit_logs: &[],
         database_marks: &[],
+        large_page_marks: &[],
         durability: Durability::NONE,
         scratch: &[],
         settings: &[],

@@ -5,6 +5,7 @@
 //! and `replctl protect` run the audit once, and `auto-failover` keeps a [`watch`].
 
 pub mod asterisk;
+mod databases;
 mod open_files;
 mod pace;
 mod paths;
@@ -132,7 +133,10 @@ impl Subject {
 
     /// Runs the audit. Changes nothing.
     pub fn audit(&self) -> Result<Vec<Finding>, String> {
-        self.within(TIMEOUT, Scope::All, |scene| scene.confirmed_findings())?
+        self.within(TIMEOUT, Scope::All, |scene| {
+            let holes = databases::Suspects::default().findings(&scene)?;
+            Ok([scene.confirmed_findings()?, holes].concat())
+        })?
     }
 
     /// Returns only the findings about paths, which a stop of the service does not change.

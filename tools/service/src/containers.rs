@@ -425,6 +425,14 @@ impl Container {
             .any(|mount| mount.r#type == "bind" || mount.volume().is_some())
     }
 
+    /// Returns the container's own paths of its writable volumes that have no name.
+    pub(crate) fn anonymous_volumes(&self) -> impl Iterator<Item = &Path> {
+        let volumes = self.mounts.iter().filter(|mount| mount.r#type == "volume");
+        volumes
+            .filter(|mount| mount.is_writable && mount.volume().is_none())
+            .map(|mount| Path::new(&mount.destination))
+    }
+
     /// Whether the engine deletes the container when it stops.
     pub fn is_transient(&self) -> bool {
         self.host_config.auto_remove

@@ -15,6 +15,7 @@ pub mod databases;
 pub mod files;
 pub mod filter;
 pub mod groups;
+pub mod holes;
 pub mod hosts;
 pub mod lingering;
 pub mod listeners;

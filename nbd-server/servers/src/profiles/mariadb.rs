@@ -86,6 +86,7 @@ pub(super) const MARIADB: Profile = Profile {
     },
     commit_logs: &["ib_logfile"],
     database_marks: &["ibdata1", "aria_log_control"],
+    large_page_marks: &["ibdata1"],
     settings: &[
         "/etc/mysql/my.cnf",
         "/etc/mysql/conf.d",

@@ -51,6 +51,7 @@ pub(super) const MYSQL: Profile = Profile {
     },
     commit_logs: &["ib_logfile", "#innodb_redo/#ib_redo"],
     database_marks: &["ibdata1"],
+    large_page_marks: &["ibdata1"],
     // MariaDB's prefixes include these units, so `my.cnf` and `conf.d` are compared too.
     settings: &["/etc/mysql/mysql.conf.d"],
     // Ubuntu gives each host its own password, and the account is in the replicated database.

@@ -111,6 +111,12 @@ impl Run {
         self.record.mounted_at = repl_service::view::processes::uptime();
         // This follows the mounts, so a process that is started again finds the volumes.
         sweep(&self.record, Duration::ZERO, &cancel);
+        for mount in &self.record.declared.mounts {
+            // The audit reports the holes that stay, and they are no reason to keep the phones down.
+            if let Err(why) = repl_service::holes::fill(mount, &cancel) {
+                say(&format!("warning: {why}"));
+            }
+        }
         let claims = storage::claims(&self.record);
         self.exchange
             .tell(|shared| (shared.claims, shared.needs_addresses) = (claims, true));

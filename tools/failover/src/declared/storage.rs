@@ -249,7 +249,8 @@ fn read_only(mount: &mount_table::Mount) -> String {
 /// Unmounts the file systems and writes their cache, until `cancel` holds.
 pub(super) fn unmount(record: &Record, cancel: Cancel<'_>) {
     for point in record.points.iter().rev() {
-        let Some(mount) = mount_at(&mounts::table(), point)
+        let table = mounts::read().inspect_err(|why| say(&format!("warning: {why}")));
+        let Some(mount) = mount_at(&table.unwrap_or_else(|_| mounts::last_known()), point)
             .cloned()
             .filter(|_| !cancel())
         else {

@@ -1,42 +1,27 @@
 //! Writes out the files of databases in a new copy, which has holes in place of zeroes.
 
-use std::fs::{File, FileTimes};
-use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use nbd_server::config::size;
-use nix::sys::statvfs::statvfs;
 use repl_base::Failure;
 use repl_base::procedure::check_interrupt;
-use repl_base::system::anchor::Anchor;
 use repl_base::system::tree::{self, cannot};
-
-use super::job::say;
-
-/// No file system has a smaller block.
-const SECTOR: [u8; 512] = [0; 512];
-const PIECE_BYTES: usize = 64 << 10;
+use repl_service::holes::{self, EmptyPages};
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Kind {
     /// A commit into a hole, or into space that is only reserved, also changes the file system's
     /// journal, and so needs further round trips to the standby.
     Logs,
-    /// The other files in a database's directory. A full or stopped file system refuses only those
-    /// parts of a write that meet a hole. That tears the page, and MariaDB may then not start again.
+    /// The other files in a database's directory, in which a hole can tear a page.
     Tables,
 }
 
 /// Writes out the files below `draft`, which no other process may use. The caller syncs them.
 pub(super) fn write_out(draft: &Path, kinds: &[Kind]) -> Result<(), Failure> {
-    for &kind in kinds {
-        let room = statvfs(draft).map_err(|errno| cannot("measure", draft)(errno.into()))?;
-        // A full volume would do more harm than the holes.
-        let room_bytes = room.blocks_available() * room.fragment_size() / 2;
-        write_out_within(draft, kind, room_bytes)?;
-    }
-    Ok(())
+    kinds
+        .iter()
+        .try_for_each(|&kind| write_out_within(draft, kind, holes::half_free_bytes(draft)?))
 }
 
 /// Returns the files of one kind that need writing, each with the size of its holes.
@@ -68,46 +53,23 @@ fn write_out_within(draft: &Path, kind: Kind, room_bytes: u64) -> Result<(), Fai
     let files = find(draft, kind)?;
     let holes = files.iter().map(|(_, hole_bytes)| *hole_bytes);
     let hole_bytes = holes.fold(0, u64::saturating_add);
-    if hole_bytes > room_bytes {
-        let what = match kind {
-            Kind::Logs => "log",
-            Kind::Tables => "tables",
-        };
-        say(&format!(
-            "      warning: the database's {what} will take {} more, which is over half of the \
-             volume's free space: enlarge the volume with replctl resize --grow",
-            size::text(hole_bytes)
-        ));
-        return Ok(());
-    }
+    // Empty pages are written only for speed.
+    let empty = match hole_bytes <= room_bytes {
+        true => EmptyPages::Write,
+        false => EmptyPages::Skip,
+    };
     for (path, _) in files {
         check_interrupt()?;
-        rewrite_zeroes(&path).map_err(cannot("write out", &path))?;
+        let whole = std::iter::once(0..u64::MAX);
+        holes::rewrite_zeroes(&path, whole, empty).map_err(cannot("write out", &path))?;
     }
     Ok(())
 }
 
-/// Keeps the contents and the times. `SEEK_HOLE` would miss reserved space that is in the page cache.
-fn rewrite_zeroes(path: &Path) -> io::Result<()> {
-    let anchor = Anchor::open(path)?;
-    let file = File::options().read(true).write(true).open(anchor.path())?;
-    let (before, mut piece) = (anchor.facts(), vec![0; PIECE_BYTES]);
-    for at in (0..before.len()).step_by(PIECE_BYTES) {
-        piece.truncate(usize::try_from(before.len() - at).unwrap_or(PIECE_BYTES));
-        file.read_exact_at(&mut piece, at)?;
-        if piece
-            .chunks(SECTOR.len())
-            .any(|part| SECTOR.starts_with(part))
-        {
-            file.write_all_at(&piece, at)?;
-        }
-    }
-    let times = FileTimes::new().set_accessed(before.accessed()?);
-    file.set_times(times.set_modified(before.modified()?))
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs::File;
+    use std::os::unix::fs::FileExt;
     use std::time::UNIX_EPOCH;
 
     use super::*;
@@ -139,6 +101,9 @@ mod tests {
         ] {
             write_out_within(dir.path(), kind, room_bytes).unwrap();
             assert_eq!(paths.each_ref().map(is_sparse), sparse);
+            // The page with the record is whole, even without room for the empty ones.
+            let has_page = |path: &PathBuf| path.metadata().unwrap().blocks() * 512 >= 64 << 10;
+            assert_eq!(paths[1..3].iter().all(has_page), kind == Kind::Tables);
         }
         for path in &paths {
             assert!(std::fs::read(path).unwrap() == std::fs::read(&paths[3]).unwrap());

@@ -322,9 +322,10 @@ pub(super) fn bring_back(job: &mut Job<'_>) -> Result<(), Failure> {
         if !own.is_empty() {
             copy_back(job, &mount, own)?;
         }
-        directories
-            .into_iter()
-            .try_for_each(|dir| tree::sync(dir))?;
+        for dir in directories {
+            database_files::write_out(dir, &[Logs, Tables])?;
+            tree::sync(dir)?;
+        }
     }
     Ok(())
 }
@@ -388,6 +389,7 @@ fn copy_aside(job: &Job<'_>, dir: &Path, aside: &Path) -> Result<(), Failure> {
         .arg(confined::path(dir).join(""))
         .arg(confined::path(&part));
     tree::copy(&mut rsync, &[dir.to_owned()], job.lock.file(), false)?;
+    database_files::write_out(&part, &[Tables])?;
     tree::sync(&part)?;
     tree::relocate(&part, aside)
 }

@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 
 use nbd_server::internal::host::mount_table::Mount;
+use nbd_server::shell::quoted;
 use repl_base::system::paths::entries_in;
 use repl_base::system::{anchor, mounts};
+use repl_base::text;
 
 use super::pace::Pace;
 use super::places::{Place, Side, Table, is_scratch};
 use super::{Finding, Scene, Stance, finding};
+use crate::containers::Container;
 use crate::files::class::is_below;
 use crate::shares;
 use crate::systems::{bound_directories, configured_directories, own_file_directories, roots};
@@ -79,6 +82,7 @@ pub(super) fn required(scene: &Scene) -> Vec<Finding> {
                     )
                 }),
         );
+        findings.extend(anonymous_volumes(scene, container));
         findings.extend(container.starts_at_boot().then(|| finding(
             format!("the restart policy of the container {name} starts it at boot, on this host's own files"),
             "create it without --restart, or run systemctl disable podman-restart",
@@ -86,6 +90,28 @@ pub(super) fn required(scene: &Scene) -> Vec<Finding> {
     }
     findings.extend(without_mounts(scene));
     findings
+}
+
+/// Reports the volumes that an image's `VOLUME` or a bare `-v PATH` has made. Each host has its own.
+fn anonymous_volumes(scene: &Scene, container: &Container) -> Vec<Finding> {
+    let name = container.name().name;
+    let describe = |path: &Path| {
+        let text = format!(
+            "the container {name} keeps {} in an anonymous volume, which is not replicated",
+            path.display()
+        );
+        // The bare path could be one of the host too, which `local` would then take off the volume.
+        let entry = format!("/{name}:{}", path.display());
+        let remedy = format!(
+            "copy its files out with {} cp, create the container with a named volume there, and \
+             run replctl protect; or, if each host may have its own, give protect --local {}",
+            container.name().engine,
+            quoted(&text::line(&entry))
+        );
+        (!scene.is_local(entry.as_ref())).then(|| finding(text, remedy))
+    };
+    let with_data = container.anonymous_volumes().filter(|dir| !is_scratch(dir));
+    with_data.filter_map(describe).collect()
 }
 
 /// Reports a service of containers of which none mounts any directory.

@@ -22,6 +22,7 @@ use repl_base::system::step::Cancel;
 
 use super::super::containers::{self, Container, Engine};
 use super::super::record::Record;
+use super::databases::Suspects;
 use super::open_files::OpenFiles;
 use super::pace::Pace;
 use super::places::is_standby;
@@ -91,6 +92,7 @@ impl Watch {
             run_dir: node.run_dir.clone(),
             declared: declared.clone(),
             leaks: BTreeMap::new(),
+            databases: Suspects::default(),
             main_loop: std::thread::current(),
         };
         let bell = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK);
@@ -152,6 +154,7 @@ struct Watcher {
     /// One file that the service has written in each local directory, by its remedy. A recording is
     /// open only during its call, but its finding must stay.
     leaks: BTreeMap<String, (PathBuf, Finding)>,
+    databases: Suspects,
 }
 
 impl Watcher {
@@ -182,6 +185,9 @@ impl Watcher {
                 .take_if(|(audited, _)| Some(*audited) != stance);
             if outdated.is_some() {
                 self.main_loop.unpark();
+            }
+            if lock(&latest).result.is_none() {
+                self.databases = Suspects::default();
             }
             let has_changed =
                 std::mem::replace(&mut seen, running) != seen || lock(&latest).result.is_none();
@@ -240,6 +246,7 @@ impl Watcher {
             .for_each(|container| self.restrain(container));
         let mut findings = scene.confirmed_findings()?;
         self.add_earlier_leaks(&scene, &mut findings);
+        findings.extend(self.databases.findings(&scene)?);
         let audited = scene.subject.stance;
         *clean = findings.is_empty().then_some(Clean {
             at,

@@ -10,8 +10,9 @@ use std::sync::atomic::Ordering;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use nbd_server::bounded;
 use nbd_server::internal::host::path_watch::PathWatch;
-use repl_base::system::paths::{self, entries_in};
+use repl_base::system::paths::{self};
 use repl_base::system::shortage;
 
 use super::super::record::Record;
@@ -52,14 +53,14 @@ pub(super) fn has_ended(unit: String) -> bool {
 pub(crate) fn read_groups(units: &[String]) -> Result<Vec<PathBuf>, String> {
     let mut found = Vec::new();
     for unit in units.iter().filter(|unit| Engine::of_unit(unit).is_some()) {
-        let lines = match fs::read_to_string(Path::new(GROUPS_DIR).join(unit)) {
+        let lines = match bounded::text(Path::new(GROUPS_DIR).join(unit)) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
             read => read.map_err(|error| format!("cannot read {GROUPS_DIR}/{unit}: {error}"))?,
         };
         found.extend(lines.lines().map(PathBuf::from));
     }
     if units.iter().any(|unit| unit == DOCKER_UNIT) {
-        found.extend(running_groups(Engine::Docker));
+        found.extend(running_groups(Engine::Docker)?);
     }
     found.sort();
     found.dedup();
@@ -68,18 +69,27 @@ pub(crate) fn read_groups(units: &[String]) -> Result<Vec<PathBuf>, String> {
 }
 
 /// Returns the groups of the engine's running containers, unless they have a parent of their own.
-pub(crate) fn running_groups(engine: Engine) -> Vec<PathBuf> {
+pub(crate) fn running_groups(engine: Engine) -> Result<Vec<PathBuf>, String> {
     let (root, mut found) = (groups::root().unwrap_or_default(), Vec::new());
     for (parent, prefix, suffix) in default_groups(engine) {
         let is_container =
             |name: &str| id_in(name).is_some_and(|id| name == format!("{prefix}{id}{suffix}"));
+        let dir = root.join(parent);
+        let entries = match dir
+            .read_dir()
+            .and_then(Iterator::collect::<Result<Vec<_>, _>>)
+        {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+            read => read.map_err(|error| format!("cannot read {}: {error}", dir.display()))?,
+        };
         found.extend(
-            entries_in(root.join(parent))
+            entries
+                .iter()
                 .filter(|entry| entry.file_name().to_str().is_some_and(is_container))
                 .map(|entry| entry.path()),
         );
     }
-    found
+    Ok(found)
 }
 
 /// Makes `watch` report the changes of [`groups()`] and [`running_groups`].
@@ -183,7 +193,7 @@ pub(super) fn predates_mounts(unit: &str, container: &Container) -> bool {
 
 /// Returns the host's uptime at the mounts of the unit's service.
 pub(super) fn mounted_at(unit: &str) -> Option<Duration> {
-    let run_dir = fs::read_to_string(node_file(unit)).ok()?;
+    let run_dir = bounded::text(node_file(unit)).ok()?;
     Some(Record::load(run_dir.as_ref()).ok()??.mounted_at)
 }
 
@@ -201,7 +211,7 @@ pub fn note_node(unit: &str, run_dir: &Path) {
 /// Starts the container, and attaches the filter while the engine is still setting it up. Only later
 /// sockets send from the virtual address.
 pub(super) fn start(unit: &String, name: &Name) -> Result<(), String> {
-    let run_dir = fs::read_to_string(node_file(unit));
+    let run_dir = bounded::text(node_file(unit));
     let running = groups(from_ref(unit));
     std::thread::scope(|scope| {
         let starting = scope.spawn(|| name.start());
@@ -270,7 +280,7 @@ pub(super) fn publish(unit: &str, containers: &[Container]) -> Result<(), String
     )
     .join("\n");
     // Each write wakes the audit and the filter.
-    if fs::read_to_string(&file).is_ok_and(|old| old == text) {
+    if bounded::text(&file).is_ok_and(|old| old == text) {
         return Ok(());
     }
     let written = fs::create_dir_all(GROUPS_DIR).and_then(|()| paths::replace(&file, text));
@@ -284,8 +294,8 @@ mod tests {
     #[test]
     fn containers_whose_list_cannot_be_read_have_not_ended() {
         repl_testing::alone(|| {
-            let ask = || has_ended("replicator-compose@never-started.service".into());
-            assert!(ask());
+            let ask = || has_ended(DOCKER_UNIT.into());
+            assert!(has_ended("replicator-compose@never-started.service".into()));
             assert!(!repl_testing::without_descriptors(ask));
         });
     }

@@ -4,7 +4,7 @@
 //! does, because it may have a substitute for its image. Later versions must be able to read the file.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufReader, ErrorKind};
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
 use nbd_server::internal::host::durable;
@@ -229,9 +229,9 @@ impl Blueprint {
     pub(in super::super) fn load(project: &Project) -> Result<Self, String> {
         let file = project.blueprint_file();
         let read = || match Anchor::open(&file) {
-            Ok(found) if found.is_fixed() && found.is_closed() => {
-                Ok(serde_json::from_reader(BufReader::new(found.reader()?))?)
-            }
+            Ok(found) if found.is_fixed() && found.is_closed() => Ok(serde_json::from_slice(
+                &nbd_server::bounded::rest_of(found.reader()?)?,
+            )?),
             Ok(_) => Err(io::Error::other("not only root can change it")),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(error),
