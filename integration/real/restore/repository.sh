@@ -175,12 +175,37 @@ shares() {
     configure "read_percent = 50"
     noise greeting 3M
     a backup
-    expect_output "part 1 of 2"
-    a backup
+    expect_output "read back all data"
+    for _ in 1 2 3; do a backup; done
     expect_output "part 2 of 2"
+    a backup
+    expect_output "part 1 of 2"
     change "$(large_pack)"
     ! ctl pbx-a backup > "$T/said.log" 2>&1 || a_refuses "is damaged" backup
     sed -i 's/^read_percent.*/read_percent = 0/' "$config" && a adjust
+    a_refuses "is damaged" backup
+}
+
+# The storage damages tonight's data, or that of an attempt that has failed, and reports no error.
+new_data() {
+    local damage='restic "$@" || exit; [ $1 != backup ] ||
+        find '"$repo"'/data -type f -newer '"$T"'/since -size +1000k -exec sh -c "printf rot | dd of=\$0 bs=1 seek=5000 conv=notrunc status=none" {} \;'
+    begin
+    configure "read_percent = 1"
+    for _ in 1 2 3 4; do a backup; done
+    touch "$T/since"
+    noise recording 3M
+    with_program restic "$damage" a_refuses "is damaged" backup
+    a backup --repair --yes
+    restores
+    noise sound 3M
+    a backup
+    expect_output "read back the new data and part"
+    # The damage comes after the attempt has failed, and the next one sends no data of the file.
+    touch "$T/since"
+    noise late 3M
+    with_program restic 'restic "$@" || exit; [ $1 != check ] || exit 1' a_refuses "cannot be read back" backup
+    change "$(find "$repo/data" -type f -newer "$T/since" -size +1000k)"
     a_refuses "is damaged" backup
 }
 
@@ -345,7 +370,7 @@ niceness() {
     grep -q "nice $(nice -n 1 nice)$" "$T/autogroup" || die "restic's session has $(< "$T/autogroup")"
 }
 
-cases=(released enabling destinations rot neighbours reverted loss metadata shares clusters identity strangers elsewhere full append_only variables
+cases=(released enabling destinations rot neighbours reverted loss metadata shares new_data clusters identity strangers elsewhere full append_only variables
     niceness in_place on_xfs on_ext2 replayed during_mark failover turned_back expired)
 check_names "${cases[*]}" "$@"
 [ $# != 0 ] || set -- "${cases[@]}"

@@ -15,6 +15,9 @@ use sha2::{Digest as _, Sha256};
 /// The file's first line. Change it with the meaning of a [`Digest`].
 const VERSION: &str = "baseline 1";
 
+/// Enough for 60 million files.
+const MIB_MAX: u64 = 1024;
+
 /// Stands for some facts about one file. See `unchanged.rs`.
 pub(super) type Digest = [u8; 16];
 
@@ -34,7 +37,7 @@ fn path(node: &Node) -> PathBuf {
 impl Baseline {
     /// Reads and removes the file. So if a backup fails because of its parent, the next one has none.
     pub(super) fn take(node: &Node) -> Option<Self> {
-        let bytes = fs::read(path(node)).ok()?;
+        let bytes = nbd_server::bounded::read_within(&path(node), MIB_MAX).ok()?;
         let _ = fs::remove_file(path(node));
         Self::decode(&bytes)
     }

@@ -16,6 +16,7 @@ use replicator::types::RecordId;
 
 use super::baseline::Baseline;
 use super::describe::describe;
+use super::new_data::OldFiles;
 use super::processes::say;
 use super::repair::{self, Repair};
 use super::unchanged::{self, Parent};
@@ -34,6 +35,8 @@ pub(super) struct BuiltIn<'a> {
     pub(super) repair: Option<Repair>,
     /// The id of the last good backup.
     pub(super) good: Option<&'a str>,
+    /// The data that a good backup has read before. Without it, only the share is read.
+    pub(super) old_files: Option<OldFiles>,
     /// Takes the facts that the status shows.
     pub(super) record: &'a mut Run,
     pub(super) stop: Stop<'a>,
@@ -72,8 +75,7 @@ impl BuiltIn<'_> {
         if let Some((repair, new)) = self.repair.zip(new.as_ref()) {
             repair::remove_incomplete(repository, &self.origin, (&mut all, new), repair, stop)?;
         }
-        let share = self.due_share();
-        self.read_back(share)?;
+        let share = self.read_back(self.due_share())?;
         let new = new.ok_or_else(|| {
             failed!("the repository does not list the new backup: check the storage")
         })?;
@@ -81,9 +83,9 @@ impl BuiltIn<'_> {
         self.record.shares_read = self.record.shares_read.wrapping_add(1);
         say(&match share {
             Share::Nothing => "checked the repository's structure, but read no data".to_owned(),
-            Share::Part { number, of } => {
-                format!("checked the repository, and read back part {number} of {of}")
-            }
+            Share::Part { number, of } => format!(
+                "checked the repository, and read back the new data and part {number} of {of}"
+            ),
             Share::All => "checked the repository, and read back all data".to_owned(),
         });
         let baseline = Baseline {
@@ -203,11 +205,17 @@ impl BuiltIn<'_> {
         }
     }
 
-    fn read_back(&mut self, share: Share) -> Result<(), Failure> {
-        let checked = self.repository.check(share, self.stop);
+    /// Reads the new data and at least `share`. Returns the share that it has read.
+    fn read_back(&mut self, share: Share) -> Result<Share, Failure> {
+        let (repository, stop) = (self.repository, self.stop);
+        let checked = match &mut self.old_files {
+            Some(old) => old.check_others(repository, share, stop),
+            None => repository.check(share, stop).map(|damage| (share, damage)),
+        };
         let unread = |why| failed!("the repository cannot be read back: {why}");
-        let Some(damage) = checked.map_err(unread)? else {
-            return Ok(());
+        let (share, damage) = checked.map_err(unread)?;
+        let Some(damage) = damage else {
+            return Ok(share);
         };
         self.record.damaged = true;
         let remedy = match self.repair {
@@ -239,5 +247,6 @@ impl BuiltIn<'_> {
         } else {
             Share::Nothing
         })
+        .map(drop)
     }
 }

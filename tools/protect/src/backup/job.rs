@@ -17,6 +17,7 @@ use repl_volume::undo::serve::Server;
 use repl_volume::undo::{local, mark};
 
 use super::built_in::BuiltIn;
+use super::new_data::OldFiles;
 use super::processes::{self, INTERRUPTED, say};
 use super::repair::{self, Repair};
 use super::workspace::Workspace;
@@ -32,6 +33,8 @@ pub(super) struct Job<'a> {
     pub(super) repair: Option<Repair>,
     /// The id of the last good backup.
     pub(super) good: Option<&'a str>,
+    /// Whether the last run has failed, and so may have left data that nobody has read back.
+    pub(super) follows_failure: bool,
 }
 
 pub(super) fn time_limit(node: &Node) -> Duration {
@@ -104,6 +107,9 @@ impl Job<'_> {
                 let shown = shown.collect::<Result<_, _>>()?;
                 let every = node.backup().map_or(Duration::MAX, |backup| backup.every);
                 let size_bytes = || repository.size_bytes(&stop).ok();
+                let old_files = (*read_percent != Some(0))
+                    .then(|| OldFiles::find(node, repository, self.follows_failure, &stop))
+                    .transpose()?;
                 let mut backup = BuiltIn {
                     config,
                     node,
@@ -113,6 +119,7 @@ impl Job<'_> {
                     share: &|count| schedule::share(every, *read_percent, count, size_bytes),
                     repair: self.repair,
                     good: self.good,
+                    old_files,
                     record,
                     stop: &stop,
                 };

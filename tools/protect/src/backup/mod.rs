@@ -7,6 +7,7 @@ mod built_in;
 mod describe;
 mod enable;
 mod job;
+mod new_data;
 mod processes;
 mod repair;
 mod retention;
@@ -191,6 +192,7 @@ fn work(config: &Config, node: &Node, args: &BackupArgs) -> Result<(), Failure> 
             },
             arguments,
             repair: None,
+            follows_failure: false,
             good: None,
         };
         let mut unrecorded = Results::default().next_run(name, report.epoch, 0);
@@ -238,6 +240,10 @@ fn work(config: &Config, node: &Node, args: &BackupArgs) -> Result<(), Failure> 
             .good
             .as_ref()
             .and_then(|run| run.snapshot.as_deref()),
+        follows_failure: results
+            .last
+            .as_ref()
+            .is_some_and(|run| run.failure.is_some()),
     };
     let mut run = results.next_run(name, report.epoch, clock.now().0);
     let outcome = run_recorded(config, node, &job, &workspace, (&results, &mut run));

@@ -96,6 +96,8 @@ pub(super) fn run_command(
     spared: &[Pid],
 ) -> Result<(), Failure> {
     let program = Path::new(command.get_program()).to_owned();
+    // A copy of a volume has all its files, whatever their own modes.
+    nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
     let mut child = command
         .spawn()
         .map_err(|error| Failure::Failed(nbd_server::program::start_error(&program, &error)))?;

@@ -96,6 +96,7 @@ impl Workspace {
             workspace: self,
             servers: Vec::new(),
             fuses: Vec::new(),
+            socket_dirs: Vec::new(),
         })
     }
 
@@ -125,6 +126,8 @@ pub(super) struct Served<'a> {
     /// Each server, with the name of its volume.
     servers: Vec<(String, Server)>,
     fuses: Vec<Child>,
+    /// The directories through whose descriptors the clients reach sockets with long paths.
+    socket_dirs: Vec<fs::File>,
 }
 
 impl Served<'_> {
@@ -136,14 +139,24 @@ impl Served<'_> {
     /// Serves a volume for the command, and returns the socket.
     pub(super) fn export(&mut self, volume: &str, server: Server) -> Result<PathBuf, Failure> {
         let socket = self.workspace.dir.join(format!("{volume}.sock"));
-        self.serve(volume, server, &socket).map(|()| socket)
+        self.serve(volume, server, &socket)
     }
 
-    fn serve(&mut self, volume: &str, server: Server, socket: &Path) -> Result<(), Failure> {
-        let listener = UnixListener::bind(socket).map_err(at(socket))?;
+    /// Returns a path of the socket that fits into a socket's address.
+    fn serve(&mut self, volume: &str, server: Server, socket: &Path) -> Result<PathBuf, Failure> {
+        let mut path = socket.to_owned();
+        if let Some((dir, name)) = socket.parent().zip(socket.file_name())
+            && socket.as_os_str().len() > nbd_server::config::SOCKET_PATH_BYTES_MAX
+        {
+            let dir = fs::File::open(dir).map_err(at(dir))?;
+            let number = std::os::fd::AsRawFd::as_raw_fd(&dir);
+            path = Path::new(&format!("/proc/{}/fd/{number}", std::process::id())).join(name);
+            self.socket_dirs.push(dir);
+        }
+        let listener = UnixListener::bind(&path).map_err(at(socket))?;
         self.servers.push((volume.to_owned(), server.clone()));
         let thread = std::thread::Builder::new().spawn(move || server.serve(&listener));
-        thread.map(drop).map_err(at(socket))
+        thread.map(|_| path).map_err(at(socket))
     }
 
     /// Mounts a volume read-only. `server` must accept the writes of the file system's recovery.
@@ -223,7 +236,7 @@ impl Served<'_> {
         let dir = self.workspace.dir.join(self.fuses.len().to_string());
         let [socket, pid_file, mount] = ["sock", "pid", "fuse"].map(|name| dir.join(name));
         create_dir(&mount)?;
-        self.serve(volume, server, &socket)?;
+        let socket = self.serve(volume, server, &socket)?;
         let image = mount.join(FILE_NAME);
         let fuse = Command::new("nbdfuse")
             .arg("-P")

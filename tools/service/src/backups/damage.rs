@@ -1,13 +1,16 @@
 //! The calls of restic that find damage in a repository, remove it, or read around it.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::path::Path;
 
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use repl_base::Failure;
 use repl_base::system::paths::{entries_in, real};
 use repl_base::system::tree::{self, cannot};
 use repl_base::system::watched::{Stop, Watched};
 use serde::Deserialize;
+use sha2::{Digest, Sha256};
 
 use super::cause::Cause;
 use super::restic::{PATIENCE, Repository, parse};
@@ -109,6 +112,40 @@ impl Repository {
             Some(damage) if damage.changed_packs().is_empty() => check(),
             found => Ok(found),
         }
+    }
+
+    /// Returns the ids of all data files.
+    pub fn packs(&self, stop: Stop<'_>) -> Result<BTreeSet<String>, Failure> {
+        let list = self.reader(PATIENCE, &["list", "packs"]).run(stop)?;
+        Ok(ids(&list).map(str::to_owned).collect())
+    }
+
+    /// Makes the next read of a data file reach the storage, and not this host's page cache.
+    pub fn uncache_pack(&self, id: &str) {
+        let path = self
+            .directory()
+            .map(|dir| dir.join(format!("data/{id:.2}/{id}")));
+        // The read itself reports a file that cannot be opened.
+        if let Some(file) = path.and_then(|path| File::open(path).ok()) {
+            let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        }
+    }
+
+    /// Reads these data files from the storage. A file's id is the checksum of its contents.
+    pub fn check_packs(&self, ids: &[&str], stop: Stop<'_>) -> Result<Option<Damage>, Failure> {
+        for &id in ids {
+            let mut restic = self.reader(PATIENCE, &["cat", "pack", id]);
+            let sum = match restic.run_for_bytes(stop) {
+                Ok(bytes) => Sha256::digest(bytes),
+                // The expiry of another cluster can remove a file at any time.
+                Err(_) if !self.packs(stop)?.contains(id) => continue,
+                Err(why) => return Err(why),
+            };
+            if String::from_iter(sum.iter().map(|byte| format!("{byte:02x}"))) != id {
+                return Ok(Some(Damage(format!("Pack ID does not match, want {id}"))));
+            }
+        }
+        Ok(None)
     }
 
     /// Makes the index list only data that exists, so that the next backup sends the rest again.

@@ -2,11 +2,11 @@
 //! to read it: `docs/guides/backup.md` has the layout.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
+use nbd_server::bounded;
 use nbd_server::config::is_name;
 use nbd_server::internal::host::durable;
 use nbd_server::internal::protection::{Account, Kind, Traits};
@@ -85,8 +85,8 @@ pub struct Setting {
 
 impl Setting {
     pub fn read(path: &Path) -> io::Result<Self> {
-        let (found, mut bytes) = (Anchor::open(path)?, Vec::new());
-        io::Read::read_to_end(&mut found.reader()?, &mut bytes)?;
+        let found = Anchor::open(path)?;
+        let bytes = bounded::rest_of(found.reader()?)?;
         let file = found.facts();
         let (mode, uid, gid) = (file.mode() & 0o777, file.uid(), file.gid());
         Ok(Self {
@@ -153,7 +153,7 @@ impl Description {
 
     fn read(root: &Path) -> io::Result<Self> {
         let dir = root.join(DIR);
-        let json: serde_json::Value = serde_json::from_slice(&fs::read(dir.join(FILE))?)?;
+        let json: serde_json::Value = serde_json::from_slice(&bounded::read(dir.join(FILE))?)?;
         if json["format"] != FORMAT {
             return Err(io::Error::other(
                 "a newer replctl has made it; install that version",
@@ -163,11 +163,11 @@ impl Description {
         if !found.volumes.iter().all(|volume| is_name(&volume.name)) {
             return Err(io::Error::other("a volume has an invalid name"));
         }
-        found.config = fs::read_to_string(dir.join(CONFIG))?
+        found.config = bounded::text(dir.join(CONFIG))?
             .parse()
             .map_err(io::Error::other)?;
         for setting in &mut found.settings {
-            setting.bytes = fs::read(setting.below(&dir.join(LOCAL)))?;
+            setting.bytes = bounded::read(setting.below(&dir.join(LOCAL)))?;
         }
         Ok(found)
     }
