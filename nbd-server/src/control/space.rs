@@ -1,25 +1,27 @@
-//! Keeps the use of the mounted volumes for the status. Warns before one is full, and when an error
-//! has stopped its file system.
+//! Keeps the use of the mounted volumes for the status. Warns before one is full, and when its file
+//! system takes no writes.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::admin::catalogue::mounts;
 use crate::admin::file_system::FileSystem;
 use crate::admin::{Finding, Role, Severity, load};
-use crate::control::common::{Probes, Subject, on_mounts, or_last};
+use crate::control::common::{Probes, Subject};
 use crate::host::clock::now_ms;
 use crate::host::threads::lock;
 use crate::node::attached::space::{Meter, Mounted};
-use crate::node::attached::{UsedDevice, watched_devices};
+use crate::node::attached::{UsedDevice, freeze, watched_devices};
 
 /// How often the file systems are measured.
 const PERIOD: Duration = Duration::from_secs(2);
 /// An older measurement is not shown. The next one must be hanging.
 const LIFETIME: Duration = Duration::from_secs(30);
+/// A look can fail during an unmount, so only a failure that lasts this long is reported.
+const FAILURE_TIME: Duration = Duration::from_secs(10);
 /// A warning ends this far below its threshold, so that a temporary file does not repeat the alert.
 const MARGIN_PERCENT: u8 = 2;
 
@@ -40,17 +42,44 @@ impl Space {
     pub(super) fn watch(&self, probes: &Probes) {
         let latest = Arc::clone(&self.0);
         let (mut meter, mut warned, started_ms) = (Meter::new(), BTreeMap::new(), now_ms());
-        let look = move |subject: &Subject| -> io::Result<Vec<Finding>> {
+        let mut freezes = BTreeMap::new();
+        let mut look = move |subject: &Subject| -> io::Result<Vec<Finding>> {
             let only_volume = subject.status.volumes.first().map_or("", |v| &v.name);
             let measured = meter.measure(&subject.node, only_volume)?;
             let mut findings = broken(subject, &measured, started_ms)?;
+            findings.extend(frozen(subject, &measured, &mut freezes)?);
             findings.extend(full(subject, &measured, &mut warned));
             let all = measured.into_iter().map(|(_, used)| used).collect();
             *lock(&latest) = Some((Instant::now(), all));
             Ok(findings)
         };
-        probes.start("volume-use", PERIOD, or_last(on_mounts, look));
+        let (mut last, mut failing_since) = (Vec::new(), None);
+        probes.start("volume-use", PERIOD, move |subject| {
+            let failure = look(subject).map(|found| last = found).err();
+            failing_since = (failure.as_ref()).map(|_| failing_since.unwrap_or_else(Instant::now));
+            let has_lasted = failing_since.is_some_and(|since| since.elapsed() >= FAILURE_TIME);
+            let unseen = failure.filter(|_| has_lasted);
+            let unseen = unseen.map(|why| mounts::unseen(&subject.node.name, &why));
+            last.iter().cloned().chain(unseen).collect()
+        });
     }
+}
+
+/// `probes` has one for each mount's path.
+fn frozen(
+    subject: &Subject,
+    measured: &[(Mounted, FileSystem)],
+    probes: &mut BTreeMap<PathBuf, freeze::Probe>,
+) -> io::Result<Vec<Finding>> {
+    probes.retain(|path, _| measured.iter().any(|(mounted, _)| mounted.path == *path));
+    let mut findings = Vec::new();
+    for (mounted, used) in measured.iter().filter(|(mounted, _)| mounted.is_writable()) {
+        let probe = probes.entry(mounted.path.clone()).or_default();
+        if probe.look(&mounted.path, || mounted.is_writing(), Instant::now())? {
+            findings.push(mounts::frozen(&subject.node.name, used));
+        }
+    }
+    Ok(findings)
 }
 
 fn broken(

@@ -5,11 +5,13 @@
 //! failed. This module reads the records of `replctl attach` and of [`plain`], `/sys` and `/proc`.
 //! It never opens a device, so it cannot block on one.
 
+pub(crate) mod freeze;
 #[doc(hidden)]
 pub mod holder;
 pub(crate) mod plain;
 pub(crate) mod space;
 pub(crate) mod stopped;
+mod views;
 pub(crate) mod waiting;
 
 use std::iter::once;
@@ -24,7 +26,7 @@ use crate::admin::remount::Remount;
 use crate::admin::{Advice, Finding, Status, faults, repairs};
 use crate::config::{Config, Node};
 pub use crate::host::clock::now_ms;
-use crate::host::mount_table::{self, Mount};
+use crate::host::mount_table::Mount;
 use crate::host::path_watch::PathWatch;
 use crate::host::shell::quoted;
 use crate::host::{lossy, nbd_client};
@@ -157,16 +159,12 @@ fn devices_under(root: &Path, node: &Node) -> io::Result<Vec<UsedDevice>> {
     if recorded.is_empty() {
         return Ok(Vec::new());
     }
-    let table = mounts_under(root)?;
+    let table = views::merged(root)?;
     let observe = |device| UsedDevice::observe(root, device, &table);
     let mut devices = Vec::from_iter(recorded.into_iter().filter_map(observe));
     devices.retain(|device| device.is_used || device.plain.is_some());
     devices.sort_by(|a, b| a.path.cmp(&b.path));
     Ok(devices)
-}
-
-fn mounts_under(root: &Path) -> io::Result<Vec<Mount>> {
-    lossy::read(root.join("proc/self/mountinfo")).map(|table| mount_table::parse(&table))
 }
 
 fn records(root: &Path) -> impl Iterator<Item = PathBuf> {
@@ -505,10 +503,15 @@ fn mounts_of(table: &[Mount], parts: &[PathBuf]) -> Vec<Mount> {
 
 /// Whether LVM, RAID, or a file system in another mount namespace uses a device.
 fn is_claimed(root: &Path, part: &Path) -> bool {
+    fs::read_dir(part.join("holders")).is_ok_and(|mut holders| holders.next().is_some())
+        || has_live_file_system(root, part)
+}
+
+/// Whether the kernel has a file system of the device mounted, in whichever namespace.
+fn has_live_file_system(root: &Path, part: &Path) -> bool {
     let name = part.file_name().unwrap_or_default();
     let mounted = |kind: &&str| root.join("sys/fs").join(kind).join(name).exists();
-    fs::read_dir(part.join("holders")).is_ok_and(|mut holders| holders.next().is_some())
-        || ["ext4", "xfs"].iter().any(mounted)
+    ["ext4", "xfs"].iter().any(mounted)
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use crate::admin::backup::{Results, Storage};
 use crate::config::Node;
+use crate::host::bounded;
 use crate::host::durable;
 
 /// A file with [`Results`]. Each has one writer.
@@ -37,7 +38,8 @@ impl ResultFile {
     /// Reads the file. A missing or damaged one has no results, and the peers restore them.
     #[must_use]
     pub fn load(self, node: &Node) -> Results {
-        serde_json::from_slice(&fs::read(self.path(node)).unwrap_or_default()).unwrap_or_default()
+        serde_json::from_slice(&bounded::read(self.path(node)).unwrap_or_default())
+            .unwrap_or_default()
     }
 
     /// Replaces the file durably.
@@ -57,7 +59,7 @@ impl Storage {
     /// Reads the result that `replctl backup` has saved last.
     #[must_use]
     pub fn load(node: &Node) -> Option<Self> {
-        let bytes = fs::read(Self::path(node)).ok()?;
+        let bytes = bounded::read(Self::path(node)).ok()?;
         serde_json::from_slice(&bytes).ok().map(Self::bounded)
     }
 

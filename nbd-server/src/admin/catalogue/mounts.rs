@@ -1,4 +1,4 @@
-//! The text and advice of the finding about a file system that an error has stopped.
+//! The text and advice of the findings about a file system that takes no writes.
 
 use super::Code;
 use super::load::sparing;
@@ -6,6 +6,7 @@ use crate::admin::advice::Action;
 use crate::admin::file_system::FileSystem;
 use crate::admin::{Advice, Finding, Severity, repairs};
 use crate::config::Config;
+use crate::host::shell::quoted;
 
 /// The way to mount a file system again.
 pub(crate) enum Mounter {
@@ -41,4 +42,24 @@ pub(crate) fn broken(config: &Config, node: &str, used: &FileSystem, mounter: Mo
     sparing(Code::BrokenMount, Severity::Degraded, &text, remedy)
         .with_advice(steps)
         .with_advice([cause])
+}
+
+/// A file system has been frozen for longer than a snapshot needs.
+pub(crate) fn frozen(node: &str, used: &FileSystem) -> Finding {
+    let text = format!(
+        "the file system at {} (volume {}) on {node} is frozen, so all writes to it wait",
+        used.mount_point, used.volume
+    );
+    let thaw = format!("fsfreeze --unfreeze {}", quoted(&used.mount_point));
+    let step = "unless a snapshot or a backup still runs, thaw it";
+    let remedy = format!("{step} with {thaw}");
+    sparing(Code::BrokenMount, Severity::Degraded, &text, &remedy)
+        .with_advice([Advice::run(node, step, thaw)])
+}
+
+/// The state of a mounted file system is unknown.
+pub(crate) fn unseen(node: &str, why: &std::io::Error) -> Finding {
+    let text = format!("{node} cannot see whether its mounted volumes take writes: {why}");
+    let remedy = "repair that, or mount the volume on another directory";
+    sparing(Code::BrokenMount, Severity::Degraded, &text, remedy).by_hand(node)
 }

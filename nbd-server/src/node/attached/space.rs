@@ -3,13 +3,16 @@
 //! A mount is busy while a `statfs` on it runs, and a volume's I/O can wait indefinitely. So only
 //! file systems that answer from memory are asked, and no descriptor is kept open.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use nix::sys::statvfs::statvfs;
+use nix::libc;
+use nix::sys::statvfs::{Statvfs, statvfs};
 
-use super::{Origin, Recorded, mount_again, mounts_under, read_trimmed, show, unmount};
+use super::views::{self, View};
+use super::{Origin, Recorded, has_live_file_system, mount_again, read_trimmed, show, unmount};
 use crate::admin::catalogue::mounts::Mounter;
 use crate::admin::file_system::FileSystem;
 use crate::config::{Config, Node};
@@ -38,6 +41,8 @@ pub(crate) struct Mounted {
     /// The directory in `/sys` of the file system's own device, which may lie above the volume's.
     block: PathBuf,
     mount: Mount,
+    /// The path by which this process reaches that mount.
+    pub(crate) path: PathBuf,
     /// All mounts of the file system.
     mounts: Vec<Mount>,
     /// Whether `replctl resize --grow` can enlarge the file system.
@@ -53,7 +58,34 @@ impl Mounted {
     /// Whether the file system has met an error, and refuses writes since. The kernel has no event
     /// for that, so the kept list does not show it.
     pub(crate) fn is_broken(&self, root: &Path) -> io::Result<bool> {
-        super::stopped::is_stopped(root, &self.block, &self.mount)
+        // An error makes btrfs read-only, but none of its mounts. An operator's command does both.
+        if self.mount.kind == "btrfs" {
+            return Ok(!self.is_writable() && self.mounts.iter().all(|mount| mount.is_writable));
+        }
+        let reached = Mount {
+            point: self.path.clone(),
+            ..self.mount.clone()
+        };
+        super::stopped::is_stopped(root, &self.block, &reached)
+    }
+
+    /// Whether the device has a write in flight.
+    pub(crate) fn is_writing(&self) -> bool {
+        let counts = read_trimmed(&self.block.join("inflight")).unwrap_or_default();
+        counts.split_whitespace().nth(1).is_some_and(|n| n != "0")
+    }
+
+    /// Fails also if the path now leads to another file system, as it does after an unmount.
+    fn usage(&self) -> io::Result<Statvfs> {
+        let found = statvfs(&self.path)?;
+        let number = |dev| format!("{}:{}", libc::major(dev), libc::minor(dev));
+        // Each subvolume of btrfs has its own number, and a stopped XFS shows none.
+        match fs::metadata(&self.path) {
+            Ok(top) if self.mount.kind != "btrfs" && number(top.dev()) != self.mount.device => {
+                Err(io::Error::other("another file system is there"))
+            }
+            _ => Ok(found),
+        }
     }
 
     /// Returns the way to mount the file system again. `volume` is the name of its volume.
@@ -67,8 +99,8 @@ impl Mounted {
         }
         let source = &self.mount.source;
         let mut commands = unmount(self.mounts.iter().map(|mount| &mount.point));
-        // XFS recovers when it is mounted. The code 1 means that all errors were corrected.
-        if self.mount.kind != "xfs" {
+        // XFS and btrfs recover when they are mounted. The code 1 means that all errors were corrected.
+        if self.mount.kind.starts_with("ext") {
             commands.push(format!("{{ e2fsck -p {} || [ $? = 1 ]; }}", show(source)));
         }
         commands.extend(mount_again(source, &self.mounts));
@@ -106,8 +138,22 @@ impl Meter {
         node: &Node,
         only_volume: &str,
     ) -> io::Result<Vec<(Mounted, FileSystem)>> {
+        // The kernel reports no change of a mount that the sandbox hides, so the list may be old.
+        self.measure_listed(node, only_volume).or_else(|_| {
+            self.listed = None;
+            self.measure_listed(node, only_volume)
+        })
+    }
+
+    fn measure_listed(
+        &mut self,
+        node: &Node,
+        only_volume: &str,
+    ) -> io::Result<Vec<(Mounted, FileSystem)>> {
         let measure = |mounted: Mounted| {
-            let found = statvfs(&mounted.mount.point).ok()?;
+            let found = mounted.usage().map_err(|why| {
+                io::Error::other(format!("{}: {why}", show(&mounted.mount.point)))
+            })?;
             let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());
             let point = mounted
                 .mount
@@ -127,9 +173,10 @@ impl Meter {
                 used_inodes: found.files().saturating_sub(found.files_free()),
                 available_inodes: found.files_free(),
             };
-            Some((mounted, file_system))
+            Ok((mounted, file_system))
         };
-        let mut measured = Vec::from_iter(self.mounted(node)?.iter().cloned().filter_map(measure));
+        let listed = self.mounted(node)?.iter().cloned();
+        let mut measured: Vec<_> = listed.map(measure).collect::<io::Result<_>>()?;
         if !measured.is_empty() {
             // After an unmount, the path has led to the file system below the mount point.
             let still = self.mounted(node)?;
@@ -144,15 +191,30 @@ pub(super) fn mounted_under(root: &Path, node: &Node) -> io::Result<Vec<Mounted>
     if devices.is_empty() {
         return Ok(Vec::new());
     }
-    let table = mounts_under(root)?;
+    let usual = views::usual(root)?;
     let mut all = Vec::new();
     for device in devices {
         let is_plain = matches!(device.origin, Origin::Plain(_));
         for block in stacked_on(&device.block) {
-            let mount = mount_of(&table, &block).filter(|m| KINDS.contains(&m.kind.as_str()));
-            let Some(mount) = mount else {
+            let has_it = |view: &View| !mounts_of(&view.table, &block).is_empty();
+            let private;
+            let view = match usual.iter().find(|view| has_it(view)) {
+                None if has_live_file_system(root, &block) => {
+                    private = views::all(root).find(has_it);
+                    private.as_ref()
+                }
+                found => found,
+            };
+            let Some(View { root: top, table }) = view else {
                 continue;
             };
+            let first = mounts_of(table, &block)[0];
+            if !KINDS.contains(&first.kind.as_str()) {
+                continue;
+            }
+            let mount = mount_of(table, &block).ok_or_else(|| {
+                io::Error::other(format!("another mount hides {}", show(&first.point)))
+            })?;
             let is_kernel_nbd = block == device.block && !block.join("loop").exists();
             all.push(Mounted {
                 export: device.volume.clone(),
@@ -160,6 +222,7 @@ pub(super) fn mounted_under(root: &Path, node: &Node) -> io::Result<Vec<Mounted>
                 is_plain,
                 block,
                 mount: mount.clone(),
+                path: top.join(mount.point.strip_prefix("/").unwrap_or(&mount.point)),
                 mounts: Vec::from_iter(table.iter().filter(|m| m.device == mount.device).cloned()),
                 can_grow: is_kernel_nbd
                     && !is_plain
@@ -177,12 +240,13 @@ pub(super) fn mounted_under(root: &Path, node: &Node) -> io::Result<Vec<Mounted>
 #[must_use]
 pub fn mount_points(node: &Node) -> Vec<PathBuf> {
     let root = Path::new("/");
-    let (table, devices) = (
-        mounts_under(root).unwrap_or_default(),
+    let (views, devices) = (
+        views::usual(root).unwrap_or_default(),
         Recorded::all(root, node),
     );
+    let own = views.last().map_or(&[][..], |own| &own.table);
     let blocks = devices.iter().flat_map(|device| stacked_on(&device.block));
-    let mounts = blocks.filter_map(|block| mount_of(&table, &block));
+    let mounts = blocks.filter_map(|block| mount_of(own, &block));
     mounts.map(|mount| mount.point.clone()).collect()
 }
 
@@ -203,17 +267,22 @@ fn stacked_on(block: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Returns one mount of a device: that of its root directory, in preference to a bind mount.
-fn mount_of<'a>(table: &'a [Mount], block: &Path) -> Option<&'a Mount> {
-    let number = read_trimmed(&block.join("dev"))?;
+/// Returns the mounts of the device with the directory `block` in `/sys`.
+fn mounts_of<'a>(table: &'a [Mount], block: &Path) -> Vec<&'a Mount> {
+    let number = read_trimmed(&block.join("dev")).unwrap_or_default();
     let source = match read_trimmed(&block.join("dm/name")) {
         Some(name) => Path::new("/dev/mapper").join(name),
-        None => Path::new("/dev").join(block.file_name()?),
+        None => Path::new("/dev").join(block.file_name().unwrap_or_default()),
     };
     // Btrfs shows a device number of its own.
     let is_on_device = |m: &&Mount| m.device == number || m.kind == "btrfs" && m.source == source;
-    let mounts = table.iter().filter(is_on_device);
-    mounts
+    table.iter().filter(is_on_device).collect()
+}
+
+/// Returns one visible mount of a device: that of its root directory, in preference to a bind mount.
+fn mount_of<'a>(table: &'a [Mount], block: &Path) -> Option<&'a Mount> {
+    mounts_of(table, block)
+        .into_iter()
         .filter(|m| !is_covered(table, m))
         .min_by_key(|m| m.root.as_os_str().len())
 }

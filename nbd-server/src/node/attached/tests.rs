@@ -218,8 +218,6 @@ fn each_reachable_file_system_that_answers_from_memory_is_measured_once() {
             format!("{whole}31 30 0:9 / /srv/pbx/below rw - nfs x rw"),
             Some(true),
         ),
-        (format!("{whole}31 30 0:9 / /srv/pbx rw - nfs x rw"), None),
-        (format!("{whole}31 1 0:9 / /srv rw - nfs x rw"), None),
     ] {
         host.write(
             "proc/self/mountinfo",
@@ -229,6 +227,46 @@ fn each_reachable_file_system_that_answers_from_memory_is_measured_once() {
         assert!(mounted.iter().all(space::Mounted::is_writable));
         let can_grow = Vec::from_iter(mounted.iter().map(|m| m.can_grow));
         assert_eq!(can_grow, expected.as_slice(), "{table}");
+    }
+}
+
+#[test]
+fn a_file_system_is_found_in_any_namespace_and_a_hidden_one_is_an_error() {
+    let (host, top) = (Host::new(), "1 1 8:1 / / rw - ext4 /dev/sda1 rw\n");
+    let (root, node) = (host.0.path(), &host.1.nodes[0]);
+    let table = format!("{top}30 1 43:0 / /home/pbx rw - ext4 /dev/nbd0 rw\n");
+    let path = || {
+        let mounted = space::mounted_under(root, node).unwrap();
+        mounted.first().map(|mounted| mounted.path.clone())
+    };
+    host.write("proc/self/mountinfo", top);
+    host.write("sys/fs/ext4/nbd0/errors_count", "0");
+    assert_eq!(path(), None);
+    for pid in ["77", "1"] {
+        let dir = root.join("proc").join(pid);
+        host.write(&format!("proc/{pid}/mountinfo"), &table);
+        std::os::unix::fs::symlink("/", dir.join("root")).unwrap();
+        assert_eq!(path(), Some(dir.join("root/home/pbx")));
+    }
+    assert_eq!(host.used()[0].mounts, [Path::new("/home/pbx")]);
+    for cover in ["31 30 0:9 / /home/pbx", "31 1 0:9 / /home"] {
+        let covered = format!("{table}{cover} rw - nfs x rw");
+        host.write("proc/1/mountinfo", &covered);
+        let error = space::mounted_under(root, node).unwrap_err();
+        assert_eq!(error.to_string(), "another mount hides /home/pbx");
+    }
+}
+
+#[test]
+fn btrfs_is_broken_if_it_is_read_only_although_its_mount_is_not() {
+    for (mount, options, is_broken) in
+        [("rw", "rw", false), ("ro", "ro", false), ("rw", "ro", true)]
+    {
+        let host = Host::new();
+        let line = format!("30 1 0:55 / /srv/pbx {mount} - btrfs /dev/nbd0 {options}");
+        host.write("proc/self/mountinfo", &line);
+        let mounted = space::mounted_under(host.0.path(), &host.1.nodes[0]).unwrap();
+        assert_eq!(mounted[0].is_broken(host.0.path()).unwrap(), is_broken);
     }
 }
 
