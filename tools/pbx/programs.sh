@@ -53,7 +53,10 @@ start_rtpengine() {
     # rtpengine needs these directories at startup. The volume is mounted over them later.
     # Its account may have made them links, which chown must not follow.
     mkdir -p "$RECORDINGS"/{pcaps,tmp,metadata} && chown -h rtpengine: "$RECORDINGS"/{pcaps,tmp,metadata} || return
-    (as rtpengine env OPENSSL_CONF="$run/rtpengine.go" rtpengine --foreground --log-stderr --log-level=4 --table=-1 \
+    # The password of Redis is new for each rtpengine, and in no process's arguments.
+    local password
+    read -r password < /proc/sys/kernel/random/uuid && (umask 077 && echo "$password" > "$run/redis-password") || return
+    (RTPENGINE_REDIS_AUTH_PW=$password as rtpengine env OPENSSL_CONF="$run/rtpengine.go" rtpengine --foreground --log-stderr --log-level=4 --table=-1 \
         --interface="$address${PUBLIC_ADDRESS:+!$PUBLIC_ADDRESS}" --port-min=30000 --port-max=39999 --listen-ng=127.0.0.1:2223 \
         --redis=127.0.0.1:6379/0 --recording-dir="$RECORDINGS" --recording-method=pcap) &
     pid[rtpengine]=$!

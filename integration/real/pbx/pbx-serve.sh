@@ -8,7 +8,7 @@ fi
 
 need_root
 [ -n "${PBX_SERVE_INSIDE:-}" ] || skip "no namespaces here"
-need ip setpriv kamailio kamcmd rtpengine redis-server psql
+need ip nft setpriv kamailio kamcmd rtpengine redis-server psql
 ls /usr/lib/*/kamailio/modules/db_postgres.so > /dev/null 2>&1 || skip "no package kamailio-postgres-modules"
 ls /usr/lib/postgresql/*/bin/postgres > /dev/null 2>&1 || skip "no PostgreSQL server"
 scratch
@@ -81,9 +81,18 @@ wait_for 10 "the address is added" logged "virtual address added"
 has_address || die "there is no address"
 for user in kamailio postgres; do connects $user /run/postgresql || die "$user does not reach the database"; done
 wait_for 10 "the failure of arping is logged" logged "arping failed"
-redis-cli -n 1 set call ports > /dev/null
+redis() { REDISCLI_AUTH=$(< /run/pbx/redis-password) redis-cli "$@"; }
+redis -n 1 set call ports > /dev/null
+stranger() { setpriv --reuid 65534 --regid 65534 --clear-groups bash -c "$1" 2> /dev/null; }
+ping_rtpengine='exec 3<> /dev/udp/127.0.0.1/2223 && printf "x d7:command4:pinge" >&3 && read -rt 1 -N 1 -u 3'
+nft flush ruleset && bash -c "$ping_rtpengine" || die "root does not reach rtpengine"
+! stranger "$ping_rtpengine" || die "another account controls rtpengine"
+! stranger "redis-cli dbsize" | grep '^[0-9]' || die "another account reads Redis"
+! stranger "ls recordings" || die "another account reads the recordings"
+! ps -e -ww -o args | grep -Ff /run/pbx/redis-password || die "the list of processes has the password of Redis"
 kill $serve
 wait $serve || die "the service did not stop cleanly"
+wait_for 10 "the filter is gone" sh -c '! nft list ruleset | grep -q .'
 
 say "what a killed service left is removed, and a failure to add the address ends the service"
 ip address add 10.9.9.9/32 dev lo && ln -s /run/pbx-postgresql/.s.PGSQL.5432 /run/postgresql/ || die "no leftovers"
@@ -95,7 +104,7 @@ touch disk0 disk1 && "$real_mount" -t tmpfs "$T/disk1" recordings && "$real_moun
 at_end "$real_umount --lazy $T/data $T/recordings"
 : > unmounted
 start_early
-logged "repairing its log" && [ "$(redis-cli -n 1 get call)" = ports ] || die "Redis's log was not repaired"
+logged "repairing its log" && [ "$(redis -n 1 get call)" = ports ] || die "Redis's log was not repaired"
 echo primary >&3
 wait_for 10 "the service gives up" logged "cannot add"
 wait $serve && die "the service exited with 0"
