@@ -3,7 +3,7 @@
 //!
 //! A change is reported once it has lasted for the configured time. Changes that occur while the
 //! command runs are queued. If the queue is full the oldest is dropped, because the newest has the
-//! current state.
+//! current state. A message for which the command has failed is sent again, until a newer one replaces it.
 
 mod message;
 mod verdicts;
@@ -28,6 +28,44 @@ const TICK: Duration = Duration::from_secs(1);
 const QUIET_TICK: Duration = Duration::from_secs(5);
 /// The most changes of one kind that wait for the command.
 const WAITING_MAX: usize = 4;
+/// The pause before a message is sent again. It doubles with each failure.
+const RETRY_MIN: Duration = Duration::from_secs(10);
+const RETRY_MAX: Duration = Duration::from_secs(300);
+/// The most messages that wait for another attempt.
+const UNSENT_MAX: usize = 32;
+
+/// The messages for which the command has failed, the oldest first.
+#[derive(Default)]
+struct Unsent {
+    messages: VecDeque<Message>,
+    /// The time of the last failure, and the pause that follows it. A success ends that pause.
+    pause: Option<(Instant, Duration)>,
+}
+
+impl Unsent {
+    /// Returns the time until the next attempt, if a message waits.
+    fn wait(&self, now: Instant) -> Option<Duration> {
+        let due = self.pause.map_or(now, |(at, pause)| at + pause);
+        (!self.messages.is_empty()).then(|| due.saturating_duration_since(now))
+    }
+
+    fn take_due(&mut self, now: Instant) -> Option<Message> {
+        self.wait(now).filter(Duration::is_zero)?;
+        self.messages.pop_front()
+    }
+
+    /// Notes an attempt. An older state must never follow a newer one, but each outage stands alone.
+    fn note(&mut self, message: Message, is_sent: bool, now: Instant) {
+        self.messages
+            .retain(|older| older.event != message.event || message.is_outage());
+        let longer = self.pause.map(|(_, pause)| RETRY_MAX.min(2 * pause));
+        self.pause = (!is_sent).then_some((now, longer.unwrap_or(RETRY_MIN)));
+        self.messages.extend((!is_sent).then_some(message));
+        if self.messages.len() > UNSENT_MAX {
+            self.messages.pop_front();
+        }
+    }
+}
 
 /// Filters out changes of health that do not last.
 #[derive(Debug, Default)]
@@ -157,7 +195,7 @@ pub(super) async fn run(
 /// Runs the command for each outage and each queued change, one at a time.
 async fn deliver(cx: Rc<Context>, queue: Rc<Queue>, outage: impl AsyncFn() -> Option<Recovery>) {
     let mut changed = cx.changes.subscribe();
-    let mut health = Health::Ok;
+    let (mut health, mut unsent) = (Health::Ok, Unsent::default());
     loop {
         changed.mark_unchanged();
         let config = cx.config();
@@ -165,8 +203,12 @@ async fn deliver(cx: Rc<Context>, queue: Rc<Queue>, outage: impl AsyncFn() -> Op
         let next = outage()
             .await
             .map(|recovery| Message::of_outage(resource, health, recovery));
-        let Some(message) = next.or_else(|| queue.waiting.borrow_mut().pop_front()) else {
+        let next = next.or_else(|| queue.waiting.borrow_mut().pop_front());
+        health = next.as_ref().map_or(health, Message::health);
+        let Some(message) = next.or_else(|| unsent.take_due(Instant::now())) else {
+            let wait = unsent.wait(Instant::now());
             tokio::select! {
+                () = tokio::time::sleep(wait.unwrap_or_default()), if wait.is_some() => {}
                 _ = changed.changed() => {}
                 () = queue.more.notified() => {}
             }
@@ -175,7 +217,6 @@ async fn deliver(cx: Rc<Context>, queue: Rc<Queue>, outage: impl AsyncFn() -> Op
         let Some(notify) = &config.notify else {
             continue;
         };
-        health = message.health();
         let mut command = programs::command(&notify.command);
         command
             .env("REPLICATOR_CONFIG", &config.file)
@@ -194,6 +235,7 @@ async fn deliver(cx: Rc<Context>, queue: Rc<Queue>, outage: impl AsyncFn() -> Op
             Ok(status) => (!status.success()).then(|| status.to_string()),
             Err(why) => Some(why.to_string()),
         };
+        unsent.note(message, failure.is_none(), Instant::now());
         let finding =
             failure.map(|why| faults::notify_failed(resource, node, &notify.command, &why));
         cx.findings.set("notify", Vec::from_iter(finding));
@@ -203,6 +245,26 @@ async fn deliver(cx: Rc<Context>, queue: Rc<Queue>, outage: impl AsyncFn() -> Op
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failed_message_is_repeated_with_growing_pauses_until_a_newer_one_replaces_it() {
+        let message = |event, health| Message::change(event, "r", (None, health), "", [].into());
+        let (mut unsent, mut now) = (Unsent::default(), Instant::now());
+        unsent.note(message("verdict", Health::Down), false, now);
+        for seconds in [10, 20, 40, 80, 160, 300, 300] {
+            assert_eq!(unsent.wait(now), Some(Duration::from_secs(seconds)));
+            assert!(unsent.take_due(now).is_none());
+            now += Duration::from_secs(seconds);
+            let again = unsent.take_due(now).unwrap();
+            unsent.note(again, false, now);
+        }
+        for event in ["failover", "failover"] {
+            unsent.note(message(event, Health::Ok), false, now);
+        }
+        unsent.note(message("verdict", Health::Ok), true, now);
+        let left = std::iter::from_fn(|| unsent.take_due(now)).map(|message| message.event);
+        assert_eq!(Vec::from_iter(left), ["failover", "failover"]);
+    }
 
     #[test]
     fn a_change_is_reported_once_it_has_lasted() {

@@ -59,6 +59,10 @@ impl Message {
         )
     }
 
+    pub(super) fn is_outage(&self) -> bool {
+        !["health", "verdict"].contains(&self.event)
+    }
+
     /// `health` is the last one that was notified, so a script that tracks it sees no change.
     pub(super) fn of_outage(resource: &str, health: Health, recovery: Recovery) -> Self {
         Self {
