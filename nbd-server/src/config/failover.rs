@@ -8,6 +8,11 @@ use super::limits::{START_DELAY, STOP_TIMEOUT};
 use super::table::{Result, Table};
 use super::{Refusal, keys};
 
+/// The defaults with `unit`, whose processes can only be ended through systemd. The old host's units
+/// get errors from the disk and are killed after the first time, and have ended after the second.
+pub(super) const UNIT_DISCONNECT_MS: u32 = 500;
+const UNIT_START_DELAY: Duration = Duration::from_millis(1500);
+
 /// The settings of `[failover]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failover {
@@ -58,7 +63,11 @@ pub(super) fn failover(root: &Table<'_>) -> Result<Option<Failover>> {
             );
         }
     };
-    with_times(&table, service, early).map(Some)
+    let mut failover = with_times(&table, service, early)?;
+    if matches!(failover.service, Service::Unit(_)) && table.get("start_delay_ms").is_none() {
+        failover.start_delay = UNIT_START_DELAY;
+    }
+    Ok(Some(failover))
 }
 
 /// Returns the settings that `[service]` implies. A `[failover]` table may still set the times.

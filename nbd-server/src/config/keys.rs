@@ -377,7 +377,7 @@ pub(super) const POLICY: Section = Section {
             about: "A Primary disconnects its NBD clients this long after its lease has expired, \
                     so that file systems get errors instead of hanging. 0 never disconnects them.",
             values: Values::Milliseconds(DISCONNECT_CLIENTS_AFTER_MS_RANGE),
-            unset: Unset::Milliseconds(0),
+            unset: Unset::Described("`0`, or `500` with `unit` under `[failover]`"),
         },
         Key {
             name: "resync_without_room",
@@ -482,8 +482,8 @@ pub(super) const BACKUP: Section = Section {
         },
         Key {
             name: "read_percent",
-            about: "Each backup reads back at least this share of the repository's data. With 0 \
-                    it checks only the structure.",
+            about: "Each backup reads back its new data, and at least this share of the rest. With \
+                    0 it reads no data, and checks only the structure.",
             values: Values::Described("0 to 100"),
             unset: Unset::Described("all up to 1 GiB, or else enough to read all in 28 days"),
         },
@@ -694,7 +694,7 @@ pub(super) const FAILOVER: Section = Section {
             about: "How long a new Primary waits before it starts the service. The service on \
                     the old Primary gets this much more time to stop.",
             values: Values::Milliseconds(limits::START_DELAY.range),
-            unset: Unset::Milliseconds(limits::START_DELAY.default),
+            unset: Unset::Described("`0`, or `1500` with `unit`"),
         },
         Key {
             name: "stop_timeout_ms",
@@ -829,7 +829,7 @@ const WEB_PASSWORDS: Section = Section {
     header: "[web.passwords]",
     about: "The page's users, 1 to 64, required with `[web]`. `replctl web --hash-password NAME` \
             prints each line. Anyone who can read the hashes can impersonate a host to the page, \
-            so give the config file mode 0600.",
+            so `replctl adjust` closes the file to other accounts.",
     keys: &[],
 };
 

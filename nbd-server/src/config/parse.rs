@@ -64,7 +64,7 @@ fn config(file: &Path, text: &str) -> Result<Config> {
     let tls = super::tls::tls(&root)?;
     let volumes = volumes(&root)?;
     let journal = journal(&root)?;
-    let policy = policy(&root)?;
+    let mut policy = policy(&root)?;
     let scrub = super::scrub::scrub(&root)?;
     let mut nodes = nodes(&root, &resource, &volumes, &journal)?;
     metrics(&root, &mut nodes)?;
@@ -78,6 +78,13 @@ fn config(file: &Path, text: &str) -> Result<Config> {
         Some(_) => Some(super::failover::implied(&root, &resource)?),
         None => super::failover::failover(&root)?,
     };
+    let sets = |table: &'static str, key| {
+        let found = root.section(table, "a table");
+        found.is_ok_and(|table| table.is_some_and(|table| table.get(key).is_some()))
+    };
+    if sets("failover", "unit") && !sets("policy", "disconnect_clients_after_ms") {
+        policy.disconnect_clients_after_ms = super::failover::UNIT_DISCONNECT_MS;
+    }
     Ok(Config {
         failover_provider: super::provider::of_failover(&root, &nodes)?,
         file: file.to_owned(),

@@ -26,6 +26,10 @@ const ASK: Duration = Duration::from_secs(1);
 /// The interval at which an active unit is polled while systemd announces no change.
 const ASK_UNCHANGED: Duration = Duration::from_secs(60);
 
+/// How long before its deadline a unit is killed. systemd needs that time to find the processes, and
+/// to stop the units that have waited for them, such as that of an address.
+const UNIT_KILL_TIME: Duration = Duration::from_secs(1);
+
 /// The exit code of `systemctl stop` for a unit that does not exist.
 const NOT_LOADED: i32 = 5;
 
@@ -94,6 +98,10 @@ enum Word {
     /// Lists the units that stop together with this unit.
     Parts,
     StopParts,
+    /// Like `Parts`, for a kill.
+    PartsToKill,
+    /// Shows which of those have a server. The others may be running the command that stops them.
+    Servers,
     Kill,
 }
 
@@ -103,7 +111,8 @@ impl Word {
             Self::Start => &["start"],
             Self::Ask => &["is-active", "--quiet"],
             Self::Stop | Self::StopParts => &["stop"],
-            Self::Parts => &[
+            Self::Servers => &["show", "--property=Id,MainPID"],
+            Self::Parts | Self::PartsToKill => &[
                 "show",
                 "--value",
                 "--property=ConsistsOf,RequiredBy,BoundBy",
@@ -287,7 +296,11 @@ impl Service {
     /// Polls the service and advances its state. Returns a message if the service has ended without
     /// being asked to stop.
     pub(super) fn look(&mut self, now: Moment) -> Option<String> {
-        if self.kill_at.is_some_and(|at| now >= at) {
+        let lead = match self.what {
+            config::Service::Unit(_) => UNIT_KILL_TIME,
+            config::Service::Command(_) => Duration::ZERO,
+        };
+        if self.kill_at.is_some_and(|at| now.after(lead) >= at) {
             self.kill();
         }
         match &mut self.state {
@@ -370,6 +383,18 @@ impl Service {
                     Answer::Ended(Word::Stop, status, _) if status.code() == Some(NOT_LOADED) => {
                         self.state = State::Stopped;
                     }
+                    Answer::Ended(Word::PartsToKill, status, parts) if status.success() => {
+                        let all = Vec::from_iter(parts.split_whitespace().chain([unit.as_str()]));
+                        *word = say(self.systemctl, Word::Servers, &all).ok();
+                    }
+                    Answer::Ended(Word::Servers, status, shown) if status.success() => {
+                        let mut doomed = with_server(&shown);
+                        doomed.extend((!doomed.contains(&unit.as_str())).then_some(unit.as_str()));
+                        *word = say(self.systemctl, Word::Kill, &doomed).ok();
+                    }
+                    Answer::Ended(Word::PartsToKill | Word::Servers, ..) => {
+                        *word = say(self.systemctl, Word::Kill, &[unit]).ok();
+                    }
                     // A target has no processes to kill, or systemd was not reachable.
                     Answer::Ended(Word::Kill, status, _) if !status.success() => {
                         *word = say(self.systemctl, Word::Ask, &[unit]).ok();
@@ -404,15 +429,14 @@ impl Service {
         match (&mut self.state, &self.what) {
             (State::Stops(Running::Program(command)), _) => command.kill(),
             (State::Stops(Running::Unit(word, ask_at)), config::Service::Unit(unit)) => {
-                // Kill only once. A target has no processes to kill, and its member units stop at
-                // their own pace.
+                // Kill only once, so that the units' own commands for a stop can finish.
                 if std::mem::replace(&mut self.killed, true) {
                     return;
                 }
                 if let Some(word) = word.take() {
                     leave(word);
                 }
-                *word = say(self.systemctl, Word::Kill, &[unit]).ok();
+                *word = say(self.systemctl, Word::PartsToKill, &[unit]).ok();
                 *ask_at = Moment::now();
             }
             _ => self.kill_at = None,
@@ -420,12 +444,22 @@ impl Service {
     }
 }
 
+/// Returns the units that have a main process, from the answer to [`Word::Servers`].
+fn with_server(shown: &str) -> Vec<&str> {
+    let has_server = |unit: &&str| {
+        let mut pids = unit.lines().filter_map(|l| l.strip_prefix("MainPID="));
+        pids.any(|pid| pid != "0")
+    };
+    let units = shown.split("\n\n").filter(has_server).flat_map(str::lines);
+    units.filter_map(|line| line.strip_prefix("Id=")).collect()
+}
+
 /// Spawns `systemctl` with the given operation on `units`, without waiting for it.
 fn say(systemctl: &str, word: Word, units: &[impl AsRef<OsStr>]) -> Result<(Word, Child), String> {
     let mut call = Command::new(systemctl);
     call.args(word.args()).args(units).stdin(Stdio::null());
     let child = match word {
-        Word::Parts => call.stdout(Stdio::piped()).spawn(),
+        Word::Parts | Word::PartsToKill | Word::Servers => call.stdout(Stdio::piped()).spawn(),
         Word::Kill => call.stderr(Stdio::null()).spawn(),
         Word::Ask => priority::spawn(&mut call),
         _ => call.spawn(),
@@ -531,6 +565,13 @@ mod tests {
                 [is_steady; 2]
             );
         }
+    }
+
+    #[test]
+    fn only_the_parts_with_a_server_are_killed() {
+        let shown =
+            "MainPID=7\nId=asterisk.service\n\nMainPID=0\nId=address.service\n\nId=pbx.target\n";
+        assert_eq!(with_server(shown), ["asterisk.service"]);
     }
 
     #[test]

@@ -192,7 +192,7 @@ fn each_setting_is_reported_by_itself_and_applies_at_its_time() {
         ),
         ("[watchdog]\ndevice = \"/w\"", "[watchdog]", true),
         (
-            "[failover]\nunit = \"pbx.target\"",
+            "[failover]\ncommand = \"/pbx\"",
             "[failover] (run replctl restart)",
             true,
         ),

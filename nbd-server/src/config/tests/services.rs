@@ -86,8 +86,15 @@ fn a_service_is_a_command_or_a_unit_and_not_both() {
     assert_eq!(unit.service, Service::Unit("pbx@1.target".into()));
     assert_eq!(
         (unit.start_delay.as_millis(), unit.stop_timeout.as_secs()),
-        (0, 60)
+        (1500, 60)
     );
+    for (more, after_ms) in [
+        ("", 500),
+        ("[policy]\ndisconnect_clients_after_ms = 0\n", 0),
+    ] {
+        let config = parse(&format!("{SMALL}{more}[failover]\nunit = \"pbx.target\"\n"));
+        assert_eq!(config.unwrap().policy.disconnect_clients_after_ms, after_ms);
+    }
     let command = failover("command = \"/c\"\nstart_delay_ms = 250").unwrap();
     let command = command.failover.unwrap();
     assert_eq!(command.service, Service::Command("/c".into()));
