@@ -5,6 +5,7 @@ run pbx-b "$install_new"
 has_verdict pbx-a "^pbx is degraded: pbx-a serves; no other node can take over.*upgrade MariaDB on pbx-a"
 fails pbx-a "another release" "replctl can-stop"
 fails pbx-a "could not move back" "replctl drill --yes"
+fails pbx-a "for good.*upgrade MariaDB on pbx-a too" "replctl move pbx-b"
 
 # The installed programs are equal, but the old server still runs.
 run pbx-a "cp /usr/sbin/mariadbd . && printf '#!/bin/sh\necho mariadbd Ver $new_release.0\n' | install /dev/stdin /usr/sbin/mariadbd"

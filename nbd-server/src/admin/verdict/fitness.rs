@@ -59,7 +59,7 @@ pub(super) fn flaws(
     if let Some(primary) = primary {
         for found in cluster.differences.iter().filter(|d| d.is_of(name)) {
             let state = match found.harm {
-                Harm::OneWay | Harm::NoData => "on another release of the database",
+                Harm::OneWay | Harm::WayBack | Harm::NoData => "on another release of the database",
                 _ => NOT_SET_UP,
             };
             flaws.push(flaw(name, found.harm, state, found.finding().to_string()));

@@ -27,6 +27,8 @@ pub(crate) enum Harm {
     HostFault,
     /// The host's release of the database needs a clean stop, and the service could not move back.
     OneWay,
+    /// The host has an older database, and only it can open the files that a failover has brought here.
+    WayBack,
     /// The host's release of the database cannot open the files.
     NoData,
     /// The service would start without an address or a network that it has now.
@@ -77,7 +79,8 @@ impl Harm {
             Self::FailedBefore => (Refuses, Accepts,       Refuses, 1),
             Self::Unproven     => (Warns,   RefusesIfRuns, Refuses, 1),
             Self::HostFault    => (Refuses, RefusesIfNew,  Refuses, 2),
-            Self::OneWay       => (Refuses, Warns,         Refuses, 2),
+            Self::OneWay       => (Refuses, RefusesIfUp,   Refuses, 2),
+            Self::WayBack      => (Refuses, Warns,         Refuses, 2),
             Self::NoData       => (Refuses, RefusesIfRuns, Refuses, 2),
             Self::NoAddress    => (Refuses, RefusesIfRuns, Refuses, 2),
             Self::NoRoute      => (Refuses, RefusesIfUp,   Refuses, 2),

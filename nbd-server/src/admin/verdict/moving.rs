@@ -42,7 +42,10 @@ pub(super) fn judge(
         Answer::Refuses => true,
     };
     let flaw = flaws(cluster, target, primary).find(bars);
-    flaw.map_or(Ok(()), |flaw| refuse(ExitCode::Failed, flaw.text))
+    flaw.map_or(Ok(()), |flaw| match flaw.is_one_way() {
+        true => refuse(ExitCode::Failed, format!("{}: {}", flaw.text, flaw.remedy)),
+        false => refuse(ExitCode::Failed, flaw.text),
+    })
 }
 
 /// Whether both nodes report a finding like `flaw` about themselves.

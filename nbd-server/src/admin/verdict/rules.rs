@@ -139,7 +139,7 @@ impl Cause {
     /// Whether the service could not return after a move to the host.
     #[must_use]
     pub fn is_one_way(&self) -> bool {
-        self.harm == Harm::OneWay
+        matches!(self.harm, Harm::OneWay | Harm::WayBack)
     }
 }
 

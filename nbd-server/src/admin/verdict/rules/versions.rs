@@ -27,7 +27,7 @@ pub(super) fn with_way_back(pair: Pair<'_>, mut all: Vec<Cause>) -> Vec<Cause> {
         .iter_mut()
         .filter(|found| has_database_fault && found.harm == Harm::NoData)
     {
-        found.harm = Harm::OneWay;
+        found.harm = Harm::WayBack;
         let text = format!("if the database has never started on {active}, move the service back");
         let back = Advice::replctl(pair.config, standby, text, &format!("move {standby}"));
         let other = Advice::manual(

@@ -251,7 +251,7 @@ fn each_difference_has_one_cause_and_the_answers_of_its_row() {
         ),
         (
             |f| put(f, VERSIONS, "mariadbd", "11.4.2"),
-            "degraded no warns no 2",
+            "degraded no no no 2",
             "upgrade MariaDB on a",
         ),
         (
@@ -512,7 +512,7 @@ fn a_database_counts_with_the_release_that_runs() {
         "mariadbd (running)",
         "10.5.3",
     );
-    assert_eq!(answers(&scene.verdict()), "degraded no warns no 2");
+    assert_eq!(answers(&scene.verdict()), "degraded no no no 2");
     assert!(scene.verdict().text.contains("restart MariaDB on a"));
 }
 
@@ -548,7 +548,7 @@ fn a_server_is_compared_only_between_hosts_that_have_its_profile() {
     for (standby, expected, text) in [
         (mysql("8.0.40", "1"), "ok yes yes yes 0", ""),
         (mysql("8.0.36", "2"), "degraded", "/etc/mysqld.cnf"),
-        (mysql("8.4.2", "1"), "degraded no warns no", "upgrade MySQL"),
+        (mysql("8.4.2", "1"), "degraded no no no", "upgrade MySQL"),
         (mysql("8.0.30", "1"), "degraded no no no", "cannot open"),
         (None, "degraded no no no", "another server on b"),
     ] {
