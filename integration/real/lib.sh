@@ -342,3 +342,10 @@ detach() {
     wait "$fuse_pid" 2> /dev/null
     rm -f "$fuse_mnt.pid"
 }
+
+# init_for_others < LOG: prints the last command that init has printed for the other hosts, with the
+# secret as its input
+init_for_others() {
+    awk '/^ +replctl init .* --secret/ { line = $0 } /asks for the secret/ { secret = $NF }
+        END { if (line == "") exit 1; print "echo " secret " |" line }'
+}

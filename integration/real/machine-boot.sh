@@ -27,7 +27,7 @@ mount -t tmpfs -o ro tmpfs sys/module
 
 mount -t tmpfs -o mode=755 tmpfs dev
 cp -a /dev/{null,zero,full,random,urandom,tty,fuse,loop-control} dev/
-for minor in {0..63}; do mknod "dev/loop$minor" b 7 "$minor"; done
+for minor in {0..63}; do mknod -m 660 "dev/loop$minor" b 7 "$minor"; done
 mount -t devpts -o X-mount.mkdir,newinstance,ptmxmode=666 devpts dev/pts
 ln -s pts/ptmx dev/ptmx
 

@@ -20,6 +20,8 @@ load_settings() {
     done < "$1"
 }
 settings=/etc/replicator/provider.env
+# The file may have a key. A read-only /etc must not stop a failover.
+[ ! -f "$settings" ] || chmod o-rwx "$settings" 2> /dev/null || :
 [ ! -e $settings ] || load_settings $settings || exit
 
 # A standby's tests fill the cache with the provider's ids, so a failover needs no look-up.

@@ -53,7 +53,7 @@ set_it_up() {
     [ "$commands" = 9 ] && grep -q 'nine commands' "$here/../../README.md" || die "the guide takes $commands commands"
     follow pbx-w witness
     follow pbx-a init
-    line=$(grep -m 1 'replctl init.* --secret' "$T/commands.log") || die "init prints no command for pbx-b"
+    line=$(init_for_others < "$T/commands.log") || die "init prints no command for pbx-b"
     run pbx-b "$line"
     line=$(block sh enrol)
     on pbx-a "${line%% | ssh *}" | run pbx-w "${line##* 203.0.113.5 }" || exit

@@ -69,7 +69,7 @@ text_steps() {
     [ ${#lines[@]} != 0 ] || die "no commands in the block $1"
     for line in "${lines[@]}"; do
         case $line in
-            *--secret*) run "${line%%#*}" "$(grep '^ *replctl init.* --secret' "$T/commands.log" | tail -n 1)" ;;
+            *--secret*) run "${line%%#*}" "$(init_for_others < "$T/commands.log")" ;;
             *) typed "${line%%#*}" "${line#*# }" ;;
         esac
     done

@@ -129,7 +129,7 @@ protect_site() {
     for n in pbx-a pbx-b pbx-w; do install_product $n; done
     run pbx-w "systemctl enable --now repl-witness"
     run pbx-a "replctl init pbx --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --repl-witness pbx-w=203.0.113.5 --volume data=${volume_size:-512MiB} --start"
-    run pbx-b "$(grep -m 1 'replctl init.* --secret' "$T/commands.log")"
+    run pbx-b "$(init_for_others < "$T/commands.log")"
     on pbx-a "replctl certs witness" | run pbx-w "repl-witness add" || exit
     run pbx-a "replctl protect --yes --address $address/24 --gateway 192.0.2.1 $*"
     run pbx-b "replctl protect --yes"

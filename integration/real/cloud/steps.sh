@@ -49,7 +49,7 @@ follow_guide() {
     active=pbx-a standby=pbx-b
     run pbx-w "systemctl enable --now repl-witness"
     run pbx-a "$(guide init | sed 's/32GiB/512MiB/; s/10.1.3.10/203.0.113.5/')"
-    run pbx-b "$(grep -m 1 'replctl init.* --secret' "$T/commands.log")"
+    run pbx-b "$(init_for_others < "$T/commands.log")"
     on pbx-a "replctl certs witness" | run pbx-w "repl-witness add" || exit
     fault read-only-pbx-a
     refuses pbx-a UnauthorizedOperation "$(guide protect) --yes"

@@ -38,7 +38,7 @@ listens() { enter pbx-b bash -c 'exec 3<> /dev/tcp/10.0.0.1/7789' 2> /dev/null; 
 wait_for 30 "pbx-a listens" listens
 enter pbx-b "${init[@]}" 2> "$T/second.log" && die "a second secret was made"
 grep -q "pbx-a is already set up.*--secret" "$T/second.log" || die "it does not say which secret is missing"
-again=$(grep -- --secret "$T/pbx-a.init.log") || die "it does not print the command for the others"
+again=$(init_for_others < "$T/pbx-a.init.log") || die "it does not print the command for the others"
 for n in pbx-b pbx-c; do enter "$n" bash -c "$again" > "$T/$n.init.log" 2>&1 || die "init on $n"; done
 grep -q "replctl promote" "$T/pbx-a.init.log" || die "it does not say what comes next"
 enter pbx-b "${init[@]}" 2> "$T/again.log" && die "it was done twice"

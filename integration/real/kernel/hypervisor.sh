@@ -38,7 +38,7 @@ set_up() {
     # The guest uses the secret of the standby, whose init is quicker.
     for n in pbx-b pbx-a; do
         run $n "$init"
-        init=$(grep -m 1 'replctl init.* --secret' "$T/commands.log")
+        init=$(init_for_others < "$T/commands.log")
     done
     on pbx-b "replctl certs witness" | run pbx-w "repl-witness add"
     serve "mkfs.ext4 -q /dev/nbd0"
@@ -126,7 +126,7 @@ step_snapshot() {
     await_write
     ! shows pbx-a "replctl check" Hyper-V || die "check names an agent that does not run"
     run pbx-a "cp /bin/sleep /usr/sbin/hv_vss_daemon && systemd-run -q /usr/sbin/hv_vss_daemon infinity"
-    await_output pbx-a "replctl check" '^WARN .*hv_vss_daemon.* move the journal'
+    await_output pbx-a "replctl check" '^WARN .*hv_vss_daemon.* systemctl mask --now .* move the journal'
     await_status pbx-b "^pbx is ok"
     say "the order of QEMU, VMware and Azure ends, and check names the agent of Hyper-V"
 

@@ -124,7 +124,7 @@ create_disk() {
     command=$(block sh init | adapted)
     ! has_old_guide || command=${command//,192.0.2.1?/}
     expect pbx-a 0 "$command"
-    command=$(grep -m 1 -e --secret "$T/said.log")
+    command=$(init_for_others < "$T/said.log")
     for n in "${hosts[@]:1}"; do run "$n" "$command"; done
     if [ "$layout" = qdevice ]; then
         put pbx-w /usr/bin "$bin/repl-witness"

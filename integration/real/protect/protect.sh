@@ -31,7 +31,7 @@ set_up() {
         run $n "useradd -r -N -u 500 notes && install -d -o notes $data '/opt/my notes' && ln -s '/opt/my notes' /etc/notes"
         run $n "echo $n > $data/origin && systemctl enable --now notes"
         run $n "$init"
-        init=$(grep -- --secret "$T/commands.log" | tail -n 1)
+        init=$(init_for_others < "$T/commands.log")
         run $n "printf '\n[policy]\ndisk_timeout_ms = 30000\n' >> $file && replctl adjust && cp $file first.toml"
     done
     on pbx-a "replctl certs witness" | run pbx-w "repl-witness add"
@@ -329,8 +329,10 @@ hyper_v() {
     init+=" --node pbx-a=10.0.0.1:7900 --node pbx-b=10.0.0.2:7900 --node pbx-w=203.0.113.5:7900"
     for n in pbx-a pbx-b; do run $n "cp /bin/sleep /usr/sbin/hv_vss_daemon && systemd-run -q -u agent hv_vss_daemon infinity"; done
     for n in pbx-a pbx-b; do wait_for 10 "the agent runs" on $n "grep -qx hv_vss_daemon /proc/\$(systemctl show -P MainPID agent)/comm"; done
-    run pbx-a "$init --data-dir /root/other/data --run-dir /run/other > said 2>&1 && rm -r other && grep hv_vss_daemon said"
-    for n in pbx-a pbx-b; do run $n "$protect > said 2>&1 && grep hv_vss_daemon said && systemctl stop agent"; done
+    run pbx-a "! $init --data-dir /root/other/data --run-dir /run/other > said 2>&1 && [ ! -e other ] && grep hv_vss_daemon said"
+    for n in pbx-a pbx-b; do
+        run $n "! $protect > said 2>&1 && grep 'systemctl mask --now agent.service' said && systemctl stop agent && $protect"
+    done
     run pbx-b "$undo"
     run pbx-a "$undo"
 }

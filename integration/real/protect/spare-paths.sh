@@ -41,8 +41,7 @@ create() {
     done
     for node in "${nodes[@]}"; do
         run "$node" "$init && cp $file first.toml"
-        init=$(grep -- --secret "$T/commands.log" | tail -n 1)
-        init=${init#*# } init=${init% && cp*}
+        init=$(init_for_others < "$T/commands.log")
     done
     wait_for 20 "all nodes are connected" on pbx-a "[ \$(replctl status | grep -c ' Connected') = $(($# - 1)) ]"
 }

@@ -116,7 +116,7 @@ follow() {
     for line in "${lines[@]}"; do
         host=${line%%#*} line=${line#*# } began=$SECONDS
         case $line in
-            *--secret*) run "$host" "$(grep '^ *replctl init.* --secret' "$T/commands.log" | tail -n 1)" ;;
+            *--secret*) run "$host" "$(init_for_others < "$T/commands.log")" ;;
             *'| ssh'*) on "$host" "${line%% | ssh *}" | run pbx-w "${line##* 203.0.113.5 }" || exit ;;
             *) run "$host" "$line" <<< "$(confirmations "$line")" ;;
         esac

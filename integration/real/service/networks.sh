@@ -32,7 +32,7 @@ for n in pbx-a pbx-b; do
     put $n /usr/lib/systemd/system -m644 "$here"/../../tools/systemd/* "$T/phones.service"
     run $n "ip address add 198.18.0.1${number_of[$n]}/24 dev eth4 && mkdir /var/lib/phones && echo 0 > /calls && : > /counts"
     run $n "$init"
-    init=$(grep -- --secret "$T/commands.log" | tail -n 1)
+    init=$(init_for_others < "$T/commands.log")
 done
 on pbx-a "replctl certs witness" | run pbx-w "repl-witness add"
 

@@ -55,7 +55,7 @@ fn secrets_are_installed_and_replaced_one_host_at_a_time() {
     scene.await_writes(&load, 50);
 
     let printed = certs(&scene, 0, &["new"]);
-    let secret = word_after(&printed, "certs join ");
+    let secret = word_after(&printed, "Paste this: ");
     for node in [1, 2] {
         certs(&scene, node, &["join", secret]);
     }
@@ -80,7 +80,7 @@ fn secrets_are_installed_and_replaced_one_host_at_a_time() {
 
     // Restart nodes during the replacement, because only new connections use the new secret.
     let printed = certs(&scene, 2, &["roll"]);
-    let new = word_after(&printed, "certs roll ");
+    let new = word_after(&printed, "Paste this: ");
     let restart = |scene: &mut Scene, node| {
         scene.cluster.kill(node).expect("killed");
         scene.cluster.start(node).expect("it starts");

@@ -8,7 +8,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 pub(crate) use data_path::tls::provider;
 use rcgen::KeyPair;
@@ -29,15 +29,13 @@ use rustls::{
 
 use super::authority::{Authority, Validity, new_key};
 use super::files::{self, Expiry, FileError};
+pub use super::issued::CLOCKS_DIFFER;
+use super::issued::Issued;
 use super::names::{self, Named, dns_name};
 use super::secret::{Secret, SecretError};
 use crate::config::{Config, DEFAULT_FILE, Node};
 use crate::host::shell::quoted;
 use crate::host::small_file;
-
-/// The tolerated clock skew between hosts. A certificate issued from a secret is valid for this
-/// long before and after its creation.
-pub const CLOCKS_DIFFER: Duration = Duration::from_secs(28 * 24 * 3600);
 
 /// The credentials with which a node authenticates itself and verifies others. Cheap to clone.
 #[derive(Clone)]
@@ -115,6 +113,14 @@ pub enum IdentityError {
         /// The parse error.
         source: SecretError,
     },
+    /// The secret's file has a witness's certificates, which are damaged or do not serve the purpose.
+    #[error("{}: {problem}", file.display())]
+    Issued {
+        /// The secret's file.
+        file: PathBuf,
+        /// The fault, with its remedy.
+        problem: String,
+    },
     /// An operator-provided certificate or key cannot be used.
     #[error(transparent)]
     File(#[from] FileError),
@@ -183,10 +189,30 @@ pub fn secrets(config: &Config, node: &Node) -> Result<Option<Vec<Secret>>, Iden
             });
         }
     };
+    if Issued::is_in(&bytes) {
+        let problem = "it has only a witness's certificate, so run this on a data host".to_owned();
+        return Err(IdentityError::Issued { file, problem });
+    }
     let secrets = Secret::parse_file(&bytes);
     secrets
         .map(Some)
         .map_err(|source| IdentityError::Secret { file, source })
+}
+
+/// Reads the certificates that a witness has in place of the secret. [`secrets`] reports a file that
+/// cannot be read.
+///
+/// # Errors
+/// Fails if they are damaged, or for another node.
+pub fn issued(config: &Config, node: &Node) -> Result<Option<Vec<Issued>>, IdentityError> {
+    let file = config.secret_file(&node.name);
+    let bytes = small_file::read(&file)
+        .ok()
+        .filter(|all| Issued::is_in(all));
+    let parsed = bytes.map(|bytes| Issued::parse(&bytes, &node.name));
+    parsed
+        .transpose()
+        .map_err(|problem| IdentityError::Issued { file, problem })
 }
 
 impl Identity {
@@ -225,7 +251,19 @@ impl Identity {
                 source,
             });
         }
-        for secret in secrets(config, node)?.unwrap_or_default() {
+        let (issued, secrets) = match issued(config, node)? {
+            Some(issued) => (issued, Vec::new()),
+            None => (Vec::new(), secrets(config, node)?.unwrap_or_default()),
+        };
+        for issued in issued {
+            let (authority, own) = issued.load(&provider).map_err(setup)?;
+            fingerprints.extend(files::fingerprint_of(&authority));
+            credentials.push(Credential {
+                authorities: add(&mut roots, &[authority])?,
+                source: Source::Files(Arc::new(own)),
+            });
+        }
+        for secret in secrets {
             let authority = Authority::of(&secret).map_err(setup)?;
             let authorities = add(&mut roots, std::slice::from_ref(authority.certificate()))?;
             fingerprints.push(authority.fingerprint().to_owned());

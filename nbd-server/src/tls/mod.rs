@@ -24,6 +24,7 @@ pub mod channel;
 pub mod explain;
 pub mod files;
 pub mod identity;
+pub mod issued;
 pub mod names;
 pub mod page;
 pub mod secret;

@@ -5,7 +5,9 @@ use std::time::SystemTime;
 
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Problem;
-use nbd_server::tls::identity::{Identity, IdentityError, replctl};
+use nbd_server::tls::identity::{Identity, IdentityError, replctl, secrets};
+use nbd_server::tls::issued::replaces_secret;
+use repl_base::nodes::{private_files, witness_secret};
 use repl_base::ui::explain::Code;
 
 use crate::host::Outcome;
@@ -59,10 +61,21 @@ pub(super) fn check(config: &Config, node: &Node) -> Vec<Outcome> {
         let problem = Problem::warning(Code::NoTls, format!("insecure = true: {effect}"));
         findings.push(Err(problem.fix_after("; ", remedy)));
     }
-    let files = config.tls.files(&node.name).map(|files| files.key);
-    for file in files.into_iter().chain([config.secret_file(&node.name)]) {
+    if replaces_secret(config, node) && secrets(config, node).is_ok_and(|all| all.is_some()) {
+        let seen =
+            "this witness has the secret, which opens all data, and needs only a certificate";
+        let remedy = format!(
+            "on a data host, run {}; the witness keeps its vote. If you do not trust this host, then \
+             replace the secret with {} certs roll --all",
+            witness_secret::join_command(config, node),
+            replctl(config)
+        );
+        findings.push(Err(Problem::warning(Code::OpenSecret, seen).fix(remedy)));
+    }
+    for file in private_files::all(config, node) {
         let mode = std::fs::metadata(&file).map_or(0, |file| file.permissions().mode());
-        if mode & 0o077 != 0 {
+        // A group may read the config, but no key.
+        if mode & if file == config.file { 0o007 } else { 0o077 } != 0 {
             let seen = format!("other users have access to {}", file.display());
             let remedy = format!("run chmod 600 {}", file.display());
             findings.push(Err(Problem::warning(Code::OpenSecret, seen).fix(remedy)));

@@ -38,6 +38,9 @@ pub(super) fn adjust(
 ) -> Result<(), Failure> {
     let bytes = Config::read(file)?;
     let wanted = Config::from_bytes(file, &bytes)?;
+    if let (false, Ok((_, node))) = (dry_run, wanted.node(name)) {
+        repl_base::nodes::private_files::close(&wanted, node);
+    }
     // If the file no longer leads to the daemon, reach it anyway, so that it can report the fault.
     let (config, _) = in_use::choose(file, name, Renamed::Follow)?;
     let (_, node) = config.node(name)?;
@@ -109,6 +112,10 @@ pub(super) fn adjust_all(
     let bytes = Config::read(file)?;
     let mut config = Config::from_bytes(file, &bytes)?;
     let node = config.local_node(name)?.1.clone();
+    // The other hosts get the modes of this one's files.
+    if !matches!(consent, Consent::DryRun) {
+        repl_base::nodes::private_files::close(&config, &node);
+    }
     if let Some(text) = repl_base::system::host::denial(&node.admin_socket()) {
         return Err(AdminError::new(ExitCode::Unreachable, text).into());
     }

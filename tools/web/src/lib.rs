@@ -48,7 +48,6 @@ mod view;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -69,13 +68,7 @@ pub fn run(config: &Config, node: &Node) -> Result<(), Failure> {
         );
         return Ok(());
     };
-    let file = std::fs::metadata(&config.file);
-    if file.is_ok_and(|file| file.permissions().mode() & 0o004 != 0) {
-        eprintln!(
-            "replctl: warning: every local user can read {0}, and its password hashes let them impersonate a node. Run: chmod 600 {0}",
-            config.file.display()
-        );
-    }
+    repl_base::nodes::private_files::close(config, node);
     let failed = |what: &str, error: &dyn std::fmt::Display| failed!("{what}: {error}");
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -23,5 +23,5 @@ wait_for 30 "the secret is replaced" on "$active" "echo pbx | replctl certs roll
 has_verdict "$standby" "^pbx is unknown here: this host is locked out.*replctl certs new"
 has_verdict "$active" "$standby is refusing connections"
 both "! replctl status --all | grep -E 'is down|start repld|promote --force|repl-witness add'"
-on "$active" "replctl certs new" | awk '/certs join/ { print $NF }' | run "$standby" "replctl certs join --force -"
+on "$active" "replctl certs new" | awk '/asks for the secret/ { print $NF }' | run "$standby" "replctl certs join --force -"
 find_roles

@@ -8,7 +8,7 @@ for n in pbx-a pbx-b pbx-c; do
     page $n three-1 1
     # The first host prints the command for the other hosts.
     init=${again:-$(block three-1 2)}
-    again=$(run $n "$init" | grep -- --secret) || fail "$n does not print the command for the others"
+    again=$(run $n "$init" | awk '/--secret/ { line = $0 } /asks for the secret/ { print "echo " $NF " |" line }' | grep .) || fail "$n does not print the command for the others"
     [ "$(on $n "systemctl is-active repld@pbx; systemctl is-enabled repld@pbx" | paste -sd' ')" = "active enabled" ] || fail "repld is not started on $n"
     say "$n: the package is installed, the node is started"
 done

@@ -15,7 +15,7 @@ ln -s "$packages" "$T/packages"
 install_packages
 follow pbx-w witness
 follow pbx-a init
-run pbx-b "$(grep -m 1 'replctl init.* --secret' "$T/commands.log")"
+run pbx-b "$(init_for_others < "$T/commands.log")"
 on pbx-a "replctl certs witness" 2> /dev/null | run pbx-w "repl-witness add" || exit
 follow pbx-a protect
 follow pbx-b standby

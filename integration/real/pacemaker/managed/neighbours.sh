@@ -17,7 +17,7 @@ started=$(shelf_start)
 
 expect pbx-a 0 "replctl init rec $(for n in "${hosts[@]}"; do printf -- '--node %s=10.0.0.%s:7790 ' "$n" "${number_of[$n]}"; done) \
     --volume data=64MiB --journal 16MiB --start"
-command=$(grep -m 1 -e --secret "$T/said.log")
+command=$(init_for_others < "$T/said.log")
 for n in "${hosts[@]:1}"; do run "$n" "$command"; done
 run pbx-a "$rec promote && $rec attach data /dev/rec-data && mkfs.ext4 -q /dev/rec-data && $rec detach /dev/rec-data && $rec demote"
 [ "$cluster_shell" = crm ] && shell=pcs load="sh rec.txt" || shell=crm load="crm configure load update rec.txt"

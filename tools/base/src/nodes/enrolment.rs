@@ -1,20 +1,30 @@
 //! The certificates of a node that `repl-witness` runs: its enrolment, and their renewal.
 
-use nbd_server::config::{Config, Node};
-use nbd_server::tls::identity::replctl;
+use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::tls::identity::{issued, replctl};
 use nbd_server::witness::{self, Enrolment};
 
+use super::witness_secret;
 use crate::Failure;
 use crate::ui::output::print;
 
-/// Prints the enrolment, which is the input of `repl-witness add`.
-pub fn enrol(config: &Config, node: &Node) -> Result<(), Failure> {
-    let witness = config.repl_witness().ok_or_else(|| {
+/// Prints the input of `repl-witness add`, or that of `replctl certs join` for a witness with `repld`.
+pub fn enrol(config: &Config, node: &Node, name: Option<&str>) -> Result<(), Failure> {
+    let mut witnesses = config.nodes.iter().filter(|n| n.role == NodeRole::Witness);
+    let witness = match name {
+        Some(name) => witnesses.find(|witness| witness.name == name),
+        None => config.repl_witness().or(witnesses.next()),
+    };
+    let witness = witness.ok_or_else(|| {
+        let which = name.map(|name| format!(" {name:?}")).unwrap_or_default();
         usage!(
-            "{} has no node with daemon = \"repl-witness\": add it first",
+            "{} has no witness{which}: add it first",
             config.file.display()
         )
     })?;
+    if !witness.runs_repl_witness() {
+        return print(&witness_secret::issue(config, node, witness)?).map(drop);
+    }
     let enrolment = Enrolment::issue(config, node, witness).map_err(Failure::Failed)?;
     print(&enrolment.text()).map(drop)
 }
@@ -30,7 +40,8 @@ pub fn enrol_command(config: &Config, witness: &Node) -> String {
 ///
 /// A failure is only reported: `certs roll` renews again on each host, and `--finish` checks.
 pub(crate) fn renew(config: &Config, node: &Node) {
-    let uses_secret = |witness: &&Node| config.tls.files(&witness.name).is_none();
+    let has_secret = matches!(issued(config, node), Ok(None));
+    let uses_secret = |witness: &&Node| has_secret && config.tls.files(&witness.name).is_none();
     let Some(witness) = config.repl_witness().filter(uses_secret) else {
         return;
     };

@@ -21,6 +21,11 @@ pub fn superblock_volumes(node: &Node) -> Option<Volumes> {
     superblock(node).map(|superblock| superblock.volumes)
 }
 
+/// Whether the node has readable metadata, and has followed a Primary.
+pub fn has_history(node: &Node) -> bool {
+    superblock(node).is_some_and(|superblock| superblock.promised.0 > 0)
+}
+
 /// Returns the node and resource names in the superblock that is in `node`'s data directory.
 pub fn created_as(node: &Node) -> Option<(String, String)> {
     let found = superblock(node)?;

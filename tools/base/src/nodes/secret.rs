@@ -4,58 +4,99 @@ use std::fs::File;
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::os::fd::AsRawFd;
 
-use nbd_server::atomic_file;
 use nbd_server::config::{Config, Node};
-use nbd_server::tls::identity::{IdentityError, replctl, secrets};
+use nbd_server::tls::identity::{IdentityError, issued, replctl, secrets};
+use nbd_server::tls::issued::{Issued, replaces_secret};
 use nbd_server::tls::secret::{Secret, SecretError};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use crate::Failure;
-use crate::nodes::enrolment;
+use crate::nodes::private_files::write_text;
 use crate::nodes::queries::ask_each;
+use crate::nodes::{enrolment, witness_secret};
 use crate::ui::output::print;
 
-/// The limit on input from stdin, well above the length of a secret.
-const LINE_BYTES_MAX: u64 = 4096;
+/// The limit on input from stdin, well above the length of a witness's certificates.
+const INPUT_BYTES_MAX: u64 = 16 << 10;
 
-/// The secret that a host will use.
-pub enum HostSecret {
-    /// The secret file already contains the secret.
-    Existing(Secret),
-    /// The caller still has to write the secret file.
-    New(Secret),
+/// The option or argument with which a command asks for the secret, or reads its input.
+pub const FROM_INPUT: &str = "-";
+
+/// Returns the sentence that follows a printed command. In the command, the secret would show in the
+/// list of processes, the shell's history and the log of sudo.
+pub fn to_paste(secret: &Secret) -> String {
+    format!("It asks for the secret. Paste this: {}", secret.text())
 }
 
-impl HostSecret {
-    pub fn secret(&self) -> &Secret {
-        let (Self::Existing(secret) | Self::New(secret)) = self;
-        secret
+/// The contents of a secret's file, or an admin's input for it.
+pub enum Keys {
+    Secret(Secret),
+    /// The certificates of a witness that must not have the secret.
+    Issued(Vec<Issued>),
+}
+
+impl Keys {
+    /// Returns the keys that `node` may store.
+    fn for_node(self, config: &Config, node: &Node) -> Result<Self, Failure> {
+        match self {
+            Self::Secret(secret) if replaces_secret(config, node) => {
+                Ok(Self::Issued(vec![witness_secret::of(&secret, node)?]))
+            }
+            keys => Ok(keys),
+        }
+    }
+
+    /// Creates the secret's file, which must not exist.
+    pub fn create_file(&self, config: &Config, node: &Node) -> Result<(), Failure> {
+        match self {
+            Self::Secret(secret) => write(config, node, std::slice::from_ref(secret), false),
+            Self::Issued(all) => write_text(config, node, &Issued::text(all), false),
+        }
     }
 }
 
-/// Chooses the host's secret: `typed` if given, otherwise the existing one, otherwise a new one.
-pub fn choose_secret(
-    config: &Config,
-    node: &Node,
-    typed: Option<&str>,
-) -> Result<HostSecret, Failure> {
-    let existing = secrets(config, node).map_err(failed)?.unwrap_or_default();
+/// The keys that a host will use.
+pub struct Chosen {
+    pub keys: Keys,
+    /// Whether the caller still has to create the file.
+    pub is_new: bool,
+}
+
+/// Chooses the host's keys: `typed` if given, otherwise the existing ones, otherwise a new secret.
+pub fn choose(config: &Config, node: &Node, typed: Option<&str>) -> Result<Chosen, Failure> {
+    let typed = typed
+        .map(|typed| read_keys(node, Some(typed)))
+        .transpose()?;
     let file = config.secret_file(&node.name);
+    let different = || {
+        failed!(
+            "{} contains a different secret: remove the file if no node uses that secret, or omit \
+             --secret",
+            file.display()
+        )
+    };
+    let chosen = |keys, is_new| Ok(Chosen { keys, is_new });
+    if let Some(own) = issued(config, node).map_err(failed)? {
+        let is_own = |new: &Issued| own.iter().any(|old| old.has_authority_of(new));
+        return match typed.map(|keys| keys.for_node(config, node)).transpose()? {
+            Some(Keys::Issued(given)) if !given.iter().any(is_own) => Err(different()),
+            _ => chosen(Keys::Issued(own), false),
+        };
+    }
+    let existing = secrets(config, node).map_err(failed)?.unwrap_or_default();
     match (typed, existing.last()) {
-        (Some(typed), Some(_)) => {
-            let secret = parse(typed)?;
-            if existing.contains(&secret) {
-                return Ok(HostSecret::Existing(secret));
-            }
-            Err(failed!(
-                "{} contains a different secret: remove the file if no node uses that secret, or \
-                 omit --secret",
-                file.display()
-            ))
+        (Some(Keys::Secret(secret)), _) if existing.contains(&secret) => {
+            chosen(Keys::Secret(secret), false)
         }
-        (Some(typed), None) => parse(typed).map(HostSecret::New),
-        (None, Some(newest)) => Ok(HostSecret::Existing(newest.clone())),
-        (None, None) => generate().map(HostSecret::New),
+        (Some(_), Some(_)) => Err(different()),
+        (Some(keys), None) => chosen(keys.for_node(config, node)?, true),
+        (None, Some(newest)) => chosen(Keys::Secret(newest.clone()), false),
+        (None, None) if replaces_secret(config, node) => Err(failed!(
+            "{} is a witness, and gets only a certificate: run this on a data host first, which \
+             prints the command for the witness",
+            node.name
+        )),
+        (None, None) => chosen(Keys::Secret(generate()?), true),
     }
 }
 
@@ -64,33 +105,41 @@ pub fn new(
     node: &Node,
     adjust: &dyn Fn() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let chosen = choose_secret(config, node, None)?;
+    let Chosen { keys, is_new } = choose(config, node, None)?;
     let file = config.secret_file(&node.name);
     let file = file.display();
-    let begin = match &chosen {
-        HostSecret::Existing(_) => format!("{file} already exists and was not changed."),
-        HostSecret::New(secret) => {
-            write(config, node, std::slice::from_ref(secret), false)?;
-            format!("Wrote {file}.")
-        }
+    let Keys::Secret(secret) = &keys else {
+        bail!("{file} has only a witness's certificate, so run this on a data host");
     };
+    let mut begin = format!("{file} already exists and was not changed.");
+    if is_new {
+        keys.create_file(config, node)?;
+        begin = format!("Wrote {file}.");
+    }
     // Reload even if the secret exists, because an earlier run may have been interrupted. Print the
     // secret even if the reload fails, because the other hosts need it.
     let reloaded = adjust();
     print(&format!(
-        "{begin} On every other host, run as root:\n\n\
-         \x20 {}\n\n\
-         Keep the secret safe: anyone who has it can read and change all data.\n\
-         {}",
-        join_command(config, chosen.secret()),
+        "{begin} {}\nKeep the secret safe: anyone who has it can read and change all data.\n{}",
+        steps_for_others(config, "join", secret),
         clear_text(config)
     ))?;
     reloaded
 }
 
-/// Returns the command that installs the secret on another host.
-fn join_command(config: &Config, secret: &Secret) -> String {
-    format!("{} certs join {}", replctl(config), secret.text())
+/// Returns the steps that give `secret` to the other hosts, with these arguments of `certs`.
+fn steps_for_others(config: &Config, arguments: &str, secret: &Secret) -> String {
+    let mut text = format!(
+        "On every other data host, run as root:\n\n  {} certs {arguments}\n\n{}\n",
+        replctl(config),
+        to_paste(secret)
+    );
+    for witness in witness_secret::witnesses(config) {
+        let (name, command) = (&witness.name, witness_secret::join_command(config, witness));
+        text +=
+            &format!("\nThe witness {name} gets only a certificate. Run here:\n\n  {command}\n");
+    }
+    text
 }
 
 /// Returns the steps that turn off unencrypted connections, or nothing if they are already off.
@@ -115,7 +164,10 @@ pub fn join(
     force: bool,
     adjust: &dyn Fn() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let secret = read(typed)?;
+    let secret = match read_keys(node, typed)?.for_node(config, node)? {
+        Keys::Secret(secret) => secret,
+        Keys::Issued(given) => return witness_secret::join(config, node, &given, force, adjust),
+    };
     let file = config.secret_file(&node.name);
     // `--force` also replaces a secret file that cannot be read, but no device or disk image.
     let existing = match secrets(config, node) {
@@ -137,7 +189,7 @@ pub fn join(
     if !existing.is_empty() && !force {
         bail!(
             "{} contains a different secret. To change the secret of a running cluster, run \
-             `{replctl} certs roll SECRET`. To overwrite it, which disconnects this node from \
+             `{replctl} certs roll -`. To overwrite it, which disconnects this node from \
              peers with the old secret, add --force",
             file.display(),
             replctl = replctl(config)
@@ -159,15 +211,21 @@ pub fn roll(
     typed: Option<&str>,
     adjust: &dyn Fn() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
+    if let Some((own, typed)) = issued(config, node).map_err(failed)?.zip(typed) {
+        return witness_secret::roll(config, node, own, &read_secret(node, typed)?, adjust);
+    }
     let (newest, replctl) = (add(config, node, typed, adjust)?, replctl(config));
     print(&format!(
-        "This host now accepts both the old and the new secret. On every other host, in any \
-         order, run as root:\n\n\
-         \x20 {replctl} certs roll {}\n\n\
+        "This host now accepts both the old and the new secret. {}\n\
          Create new certificates for NBD clients with `{replctl} certs client NAME`. Then run on \
-         every host:\n\n\
-         \x20 {replctl} certs roll --finish\n",
-        newest.text()
+         every data host:\n\n\
+         \x20 {replctl} certs roll --finish\n{}",
+        steps_for_others(config, "roll -", &newest),
+        match witness_secret::witnesses(config).next() {
+            Some(_) =>
+                "\nThen repeat the line for the witness, so that it trusts only the new secret.\n",
+            None => "",
+        }
     ))
     .map(drop)
 }
@@ -184,7 +242,7 @@ pub fn add(
     if existing.is_empty() {
         bail!("there is no secret to replace; run `{replctl} certs` for the next step");
     }
-    let wanted = typed.map(|typed| read(Some(typed))).transpose()?;
+    let wanted = typed.map(|typed| read_secret(node, typed)).transpose()?;
     let is_begun = existing.len() > 1;
     let newest = match (wanted, existing.last()) {
         (Some(wanted), _) if existing.contains(&wanted) => wanted,
@@ -193,8 +251,8 @@ pub fn add(
             bail!(
                 "another change of the secret is in progress: first run `{replctl} certs roll \
                  --finish` on every host. If two hosts have each created a new secret, choose one, \
-                 and give it to all hosts that accept it. Then run `{replctl} certs join --force \
-                 SECRET` with it on the others"
+                 and give it to all hosts that accept it. Then run `{replctl} certs join --force` \
+                 with it on the others"
             );
         }
         (wanted, _) => {
@@ -217,18 +275,21 @@ pub fn finish(
     adjust: &dyn Fn() -> Result<(), Failure>,
     answers: &(dyn Fn(&Config, &Node) -> bool + Sync),
 ) -> Result<(), Failure> {
-    let existing = secrets(config, node).map_err(failed)?.unwrap_or_default();
-    let newest = match existing.as_slice() {
-        [] => bail!("there is no secret"),
-        [_] => {
-            // An earlier run may have been interrupted before the reload.
-            adjust()?;
-            enrolment::renew(config, node);
-            let text = "This host has only one secret: there is nothing to finish.\n";
-            return print(text).map(drop);
+    let (count, newest) = match issued(config, node).map_err(failed)? {
+        Some(all) => (all.len(), Issued::text(&all[all.len() - 1..])),
+        None => {
+            let all = secrets(config, node).map_err(failed)?.unwrap_or_default();
+            (all.len(), text(config, &all[all.len().saturating_sub(1)..]))
         }
-        [.., newest] => newest.clone(),
     };
+    if count == 0 {
+        bail!("there is no secret");
+    } else if count == 1 {
+        // An earlier run may have been interrupted before the reload.
+        adjust()?;
+        enrolment::renew(config, node);
+        return print("This host has only one secret: there is nothing to finish.\n").map(drop);
+    }
     let others = config.nodes.iter().filter(|other| other.name != node.name);
     let (later, _secret) = with_only(config, &newest).map_err(failed)?;
     if config
@@ -242,7 +303,7 @@ pub fn finish(
     let unproven = ask_each(others, |other| (!answers(&later, other)).then_some(other));
     let unproven = Vec::from_iter(unproven.into_iter().flatten());
     let names: Vec<_> = unproven.iter().map(|other| other.name.as_str()).collect();
-    let (names, replctl, secret) = (names.join(" and "), replctl(config), newest.text());
+    let (names, replctl) = (names.join(" and "), replctl(config));
     let hosts = unproven.iter().filter(|other| !other.runs_repl_witness());
     let hosts = Vec::from_iter(hosts.map(|other| other.name.as_str())).join(" and ");
     let witness = unproven.iter().find(|other| other.runs_repl_witness());
@@ -259,7 +320,10 @@ pub fn finish(
         let remedy = match hosts.as_str() {
             "" => "Make sure that repl-witness runs".to_owned(),
             hosts => {
-                format!("Run `{replctl} certs roll {secret}` on {hosts}, make sure that repld runs")
+                format!(
+                    "`{replctl} certs roll` on a data host prints the step for {hosts}. Take it, make \
+                     sure that repld runs"
+                )
             }
         };
         bail!(
@@ -268,7 +332,7 @@ pub fn finish(
             problems.join("; ")
         );
     }
-    write(config, node, std::slice::from_ref(&newest), true)?;
+    write_text(config, node, &newest, true)?;
     adjust()?;
     enrolment::renew(config, node);
     let mut text =
@@ -286,19 +350,20 @@ pub fn finish(
     if !hosts.is_empty() {
         text += &format!(
             "A host without the new secret is locked out. To let {hosts} in again, run there:\n\n  \
-             {replctl} certs join --force {secret}\n"
+             {replctl} certs join --force\n\n\
+             It asks for the secret, which `{replctl} certs new` prints on a data host.\n"
         );
     }
     print(&text).map(drop)
 }
 
-/// Returns a copy of the config that uses only `secret`, and the memory file that holds the secret.
+/// Returns a copy of the config that uses a secret's file with `text`, and that file in memory.
 ///
 /// The caller must keep the file open. Nothing is written to disk, so an interruption changes
 /// nothing.
-fn with_only(config: &Config, secret: &Secret) -> io::Result<(Config, File)> {
+fn with_only(config: &Config, text: &str) -> io::Result<(Config, File)> {
     let mut file = File::from(memfd_create("secret", MFdFlags::MFD_CLOEXEC)?);
-    file.write_all(secret.text().as_bytes())?;
+    file.write_all(text.as_bytes())?;
     let mut config = config.clone();
     config.tls.secret = Some(format!("/proc/self/fd/{}", file.as_raw_fd()));
     Ok((config, file))
@@ -311,7 +376,10 @@ pub fn write(
     secrets: &[Secret],
     overwrite: bool,
 ) -> Result<(), Failure> {
-    let file = config.secret_file(&node.name);
+    write_text(config, node, &text(config, secrets), overwrite)
+}
+
+fn text(config: &Config, secrets: &[Secret]) -> String {
     let mut text = format!(
         "# The secret of resource {}, the same on every host. Anyone who has it can read and \
          change all data. See replctl certs.\n",
@@ -320,44 +388,40 @@ pub fn write(
     for secret in secrets {
         text += &format!("{}\n", secret.text());
     }
-    atomic_file::write(&file, &text, 0o600, overwrite).map_err(|error| {
-        let remedy = match error.kind() {
-            io::ErrorKind::PermissionDenied => "; run this as root",
-            _ => "",
-        };
-        failed!("cannot write {}: {error}{remedy}", file.display())
-    })
+    text
 }
 
-/// Parses the secret from the argument, or from stdin, where other users cannot see it.
-fn read(typed: Option<&str>) -> Result<Secret, Failure> {
-    match typed {
-        Some("-") | None => {
-            if typed.is_none() && io::stdin().is_terminal() {
-                crate::text::to_stderr(
-                    "Enter the secret that `replctl certs new` printed on another host: ",
-                );
-                io::stderr().flush().map_err(Failure::Output)?;
-            }
-            let mut saved = Vec::new();
-            let mut input = io::stdin().lock().take(LINE_BYTES_MAX);
-            // Also accept a whole secret file, in any supported encoding. Its first line is a
-            // comment.
-            while input
-                .read_until(b'\n', &mut saved)
-                .map_err(|error| failed!("cannot read the secret: {error}"))?
-                > 0
-            {
-                match Secret::parse_file(&saved) {
-                    Err(SecretError::Empty) => {}
-                    Err(SecretError::Line { error, .. }) => return Err(no_secret(&error)),
-                    Err(error) => return Err(no_secret(&error)),
-                    Ok(mut secrets) => return Ok(secrets.swap_remove(0)),
-                }
-            }
-            Err(usage!("no secret was given"))
+/// Returns the keys in `typed`. Without a value, or with [`FROM_INPUT`], reads them from stdin.
+fn read_keys(node: &Node, typed: Option<&str>) -> Result<Keys, Failure> {
+    if let Some(typed) = typed.filter(|typed| *typed != FROM_INPUT) {
+        return parse(typed).map(Keys::Secret);
+    } else if io::stdin().is_terminal() {
+        crate::text::to_stderr("Paste the secret that the first host has printed: ");
+        io::stderr().flush().map_err(Failure::Output)?;
+    }
+    let (mut saved, mut input) = (Vec::new(), io::stdin().lock().take(INPUT_BYTES_MAX));
+    let unread = |error| failed!("cannot read the secret: {error}");
+    // Also accept a whole file, in any supported encoding. Its first line is a comment.
+    while input.read_until(b'\n', &mut saved).map_err(unread)? > 0 {
+        if Issued::is_in(&saved) {
+            input.read_to_end(&mut saved).map_err(unread)?;
+            let all = Issued::parse(&saved, &node.name);
+            return all.map(Keys::Issued).map_err(|why| usage!("{why}"));
         }
-        Some(typed) => parse(typed),
+        match Secret::parse_file(&saved) {
+            Err(SecretError::Empty) => {}
+            Err(SecretError::Line { error, .. }) => return Err(no_secret(&error)),
+            Err(error) => return Err(no_secret(&error)),
+            Ok(mut secrets) => return Ok(Keys::Secret(secrets.swap_remove(0))),
+        }
+    }
+    Err(usage!("no secret was given"))
+}
+
+fn read_secret(node: &Node, typed: &str) -> Result<Secret, Failure> {
+    match read_keys(node, Some(typed))? {
+        Keys::Secret(secret) => Ok(secret),
+        Keys::Issued(_) => Err(usage!("give a witness's certificate to replctl certs join")),
     }
 }
 

@@ -7,6 +7,8 @@ use nbd_server::internal::config::Digest;
 use nbd_server::internal::protection::{self, Query};
 use nbd_server::shell::quoted;
 use nbd_server::tls::identity::replctl;
+use nbd_server::tls::issued::replaces_secret;
+use repl_base::nodes::witness_secret;
 use repl_base::system::systemd;
 use repl_base::ui::output::{print, say};
 
@@ -59,11 +61,16 @@ fn print_copy(config: &Config, facts: &Facts, own: &Node, node: &Node, has_backu
         word(&config.file.with_extension("new")),
         replctl(config),
     );
-    let secret = companions::secret(config, own, node).filter(|_| is_new);
+    let is_issued = replaces_secret(config, node);
+    let secret = companions::secret(config, own, node).filter(|_| is_new && !is_issued);
     say(&format!(
         "\nFor {name}, copy these files with scp or in any other way:"
     ));
     command(me, &format!("scp -p {file} {}:{new}", node.copy_target()));
+    if is_new && is_issued && config.secret_file(me).exists() {
+        let write = format!("umask 077 && cat > {}", word(&config.secret_file(name)));
+        command(me, &witness_secret::send_command(config, node, &write));
+    }
     for companion in companions::of(config, own, node)
         .into_iter()
         .filter(|file| !file.may_differ || is_new)

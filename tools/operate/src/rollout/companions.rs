@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::backup::Method;
 use nbd_server::internal::config::{Probe, programs};
+use nbd_server::tls::issued::replaces_secret;
+use repl_base::nodes::witness_secret;
 use repl_base::ui::output::say;
 use repl_service::backups::restic;
 use repl_service::systems::bound_directories;
@@ -69,14 +71,18 @@ pub(super) fn of(config: &Config, me: &Node, node: &Node) -> Vec<Companion> {
     paths.into_iter().filter_map(read).collect()
 }
 
-/// Reads the secret for a new host.
+/// Reads the secret for a new host. A witness gets only its certificate, which is new each time.
 pub(super) fn secret(config: &Config, me: &Node, node: &Node) -> Option<Companion> {
-    let bytes = Config::read(&config.secret_file(&me.name)).ok()?;
+    let is_issued = replaces_secret(config, node);
+    let bytes = match is_issued {
+        true => witness_secret::issue(config, me, node).ok()?.into_bytes(),
+        false => Config::read(&config.secret_file(&me.name)).ok()?,
+    };
     Some(Companion {
         path: config.secret_file(&node.name),
         bytes,
         mode: 0o600,
-        may_differ: false,
+        may_differ: is_issued,
     })
 }
 

@@ -2,26 +2,27 @@
 
 use nbd_server::config::{Config, Node};
 use nbd_server::tls::identity::replctl;
+use nbd_server::tls::issued::replaces_secret;
 use nbd_server::tls::secret::Secret;
 use repl_base::Failure;
+use repl_base::nodes::secret::to_paste;
 use repl_base::nodes::ssh::{self, Login};
+use repl_base::nodes::witness_secret;
 use repl_base::ui::output::{print, say};
 
 /// Sends the secret on stdin, so that no list of processes and no shell history has it.
 pub(super) fn roll(config: &Config, me: &Node, secret: &Secret) -> Result<(), Failure> {
-    on_others(
-        config,
-        me,
-        &format!("certs roll {}", secret.text()),
-        |login| {
-            login
-                .run(
-                    &login.replctl(&["certs", "roll", "-"]),
-                    secret.text().as_bytes(),
-                )
-                .map(drop)
-        },
-    )?;
+    let by_hand = |node: &Node| {
+        format!(
+            "{}\n{}",
+            command(config, node, "certs roll -"),
+            to_paste(secret)
+        )
+    };
+    on_others(config, me, by_hand, |login| {
+        let words = login.replctl(&["certs", "roll", "-"]);
+        login.run(&words, secret.text().as_bytes()).map(drop)
+    })?;
     let replctl = replctl(config);
     print(&format!(
         "All hosts now accept both the old and the new secret. Create new certificates for NBD \
@@ -36,35 +37,55 @@ pub(super) fn finish(config: &Config, me: &Node, force: bool) -> Result<(), Fail
             .into_iter()
             .chain(force.then_some("--force")),
     );
-    on_others(config, me, &words.join(" "), |login| {
+    let by_hand = |node: &Node| command(config, node, &words.join(" "));
+    on_others(config, me, by_hand, |login| {
         say(&format!("On {}:", login.node.name));
         login.watch(&words, || Ok(()))
     })
 }
 
-/// Tries every host, and prints `replctl ARGUMENTS` for each one that fails.
+fn command(config: &Config, node: &Node, arguments: &str) -> String {
+    format!("{}# {} {arguments}", node.name, replctl(config))
+}
+
+/// Tries every host, and prints the step `by_hand` for each one that fails. In place of `step`, a witness
+/// gets a certificate from each secret that this host has now.
 fn on_others(
     config: &Config,
     me: &Node,
-    arguments: &str,
+    by_hand: impl Fn(&Node) -> String,
     step: impl Fn(&Login<'_>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut missed = Vec::new();
     for node in ssh::others(config, me) {
         let name = node.name.as_str();
         let login = Login::open(config, me, node).map_err(|why| failed!("{name}: no login: {why}"));
-        if let Err(why) = login.and_then(|login| step(&login)) {
-            print(&format!(
-                "{why}\n  {name}# {} {arguments}\n",
-                replctl(config)
-            ))?;
+        let is_issued = replaces_secret(config, node);
+        let done = login.and_then(|login| match is_issued {
+            true => {
+                let issued = witness_secret::issue(config, me, node)?;
+                let words = login.replctl(&["certs", "join"]);
+                login.run(&words, issued.as_bytes()).map(drop)
+            }
+            false => step(&login),
+        });
+        if let Err(why) = done {
+            let line = match is_issued {
+                true => format!(
+                    "{}# {}",
+                    me.name,
+                    witness_secret::join_command(config, node)
+                ),
+                false => by_hand(node),
+            };
+            print(&format!("{why}\n  {line}\n"))?;
             missed.push(name);
         }
     }
     match missed.join(" and ").as_str() {
         "" => Ok(()),
         names => Err(failed!(
-            "this step is missing on {names}: run the command above there, unless that host is \
+            "this step is missing on {names}: run the command above, unless that host is \
              to be locked out"
         )),
     }

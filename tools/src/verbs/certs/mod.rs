@@ -45,8 +45,8 @@ enum Verb {
     ///
     /// A running repld loads it at once.
     Join {
-        /// The secret that replctl certs new printed; - reads it from stdin [default: prompt for
-        /// it]
+        /// The secret that replctl certs new printed. Other accounts can see an argument [default:
+        /// ask for it, or read it from stdin]
         secret: Option<String>,
         /// Overwrite a different secret; this host can then no longer reach hosts that have only
         /// the old one
@@ -61,7 +61,8 @@ enum Verb {
     /// --finish: it closes all connections that used the old secret, and writes pause while the
     /// nodes reconnect.
     Roll {
-        /// The new secret that the first host printed; - reads it from stdin [default: create one]
+        /// With -, ask for the new secret that the first host printed, or read it from stdin [default:
+        /// create one]
         secret: Option<String>,
         /// Take this step on all hosts, over your ssh
         #[arg(long)]
@@ -86,11 +87,14 @@ enum Verb {
         #[arg(long, value_name = "N", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
     },
-    /// Print the enrolment for repl-witness
+    /// Print the enrolment for a witness
     ///
-    /// Pass it to repl-witness add on the witness's host. It has a key and a server certificate for
-    /// the witness, but not the secret. replctl certs roll renews the certificate over the network.
-    Witness,
+    /// Pass it to repl-witness add on the witness's host, or to replctl certs join if repld runs there.
+    /// It has a key and a certificate for the witness, but not the secret.
+    Witness {
+        /// The witness [default: the one that runs repl-witness, or else the first]
+        name: Option<String>,
+    },
     /// Create certificate files for all nodes
     ///
     /// An alternative to the secret. Prints the lines to add to the config file. Run it again to
@@ -147,7 +151,7 @@ pub(crate) fn certs(
         ),
         Some(Verb::Roll { secret, .. }) => secret::roll(config, node, secret.as_deref(), adjust),
         Some(Verb::Client { name, dir, days }) => files::client(config, node, &name, dir, days),
-        Some(Verb::Witness) => enrolment::enrol(config, node),
+        Some(Verb::Witness { name }) => enrolment::enrol(config, node, name.as_deref()),
         Some(Verb::Nodes { dir, days, names }) => files::nodes(config, dir, days, &names),
     }
 }

@@ -37,7 +37,17 @@ pub(super) fn text(config: &Config, node: &Node, now: SystemTime) -> Result<Stri
     let mut out = String::new();
     let mut line = |what: &str, text: String| out += &format!("{what:<13}{text}\n");
     let mut next = Vec::new();
-    let secrets = secrets(config, node).map_err(failed)?.unwrap_or_default();
+    let secrets = match nbd_server::tls::identity::issued(config, node).map_err(failed)? {
+        Some(_) => {
+            let file = config.secret_file(&node.name);
+            line(
+                "certificate",
+                format!("{}, for this witness only", file.display()),
+            );
+            Vec::new()
+        }
+        None => secrets(config, node).map_err(failed)?.unwrap_or_default(),
+    };
     if let Some(files) = config.tls.files(&node.name) {
         for (what, file) in [("certificate", &files.cert), ("authority", &files.ca)] {
             let end = ends(file).map_err(failed)?;

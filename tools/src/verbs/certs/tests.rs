@@ -119,8 +119,7 @@ fn a_secret_is_created_installed_and_replaced() {
         secret::finish(&config, node, false, &no_reload, &lacks),
         &[
             "b does not have the new secret",
-            "certs roll ",
-            &both[1].text(),
+            "certs roll` on a data host",
         ],
     );
     assert_eq!(a.secrets(), both);
@@ -344,12 +343,10 @@ fn during_a_roll_new_hosts_and_clients_get_the_new_secret() {
     secret::new(&config, node, &no_reload).unwrap();
     secret::roll(&config, node, None, &no_reload).unwrap();
     let both = host.secrets();
-    assert_eq!(
-        secret::choose_secret(&config, node, None).unwrap().secret(),
-        &both[1]
-    );
+    let chosen = secret::choose(&config, node, None).unwrap().keys;
+    assert!(matches!(chosen, secret::Keys::Secret(newest) if newest == both[1]));
     let stranger = Secret::generate().unwrap().text();
-    assert!(secret::choose_secret(&config, node, Some(&stranger)).is_err());
+    assert!(secret::choose(&config, node, Some(&stranger)).is_err());
 
     files::client(&config, node, "backup", Some(fresh.path("")), 10).unwrap();
     let chain = nbd_server::tls::files::certificates(&fresh.path("client-cert.pem")).unwrap();

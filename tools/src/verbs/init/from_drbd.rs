@@ -16,8 +16,9 @@ use repl_base::system::{programs, systemd};
 
 use super::host::Host;
 use super::plan::{self, Kind, PORT, Plan, Storage, nbd_address};
-use super::steps::Steps;
+use super::steps::{Again, Steps};
 use super::{InitArgs, Prepare};
+use repl_base::nodes::secret::to_paste;
 
 /// A DRBD resource that is up on this host.
 pub(super) struct Source {
@@ -217,22 +218,24 @@ impl Source {
         &self,
         config: &Config,
         me: &Node,
-        again: String,
+        again: Again,
         prepare: Prepare,
     ) -> Result<String, Failure> {
         let (file, name) = (config.file.display(), &self.resource.name);
         let is_data = me.role == NodeRole::Data;
         let (under_pacemaker, stop_drbd) = prepare(me, name)?;
         if self.state.has_primary_peer() || !is_data {
+            let paste = again.secret.as_ref().map(|secret| to_paste(secret) + "\n");
             return Ok(format!(
-                "Wrote {file}. Run this on DRBD's Primary too, which prints the next steps:\n  \
-                 {again}\n"
+                "Wrote {file}. Run this on DRBD's Primary too, which prints the next steps:\n  {}\n{}",
+                again.command,
+                paste.unwrap_or_default()
             ));
         }
         let mut steps = Steps::new(format!(
             "Wrote {file}. DRBD is unchanged. Next steps, as root:"
         ));
-        steps.add("On every other host:", [again]);
+        steps.add_again(config, "On every other data host:", &again);
         steps.add_enrolment(config);
         let (replctl, name, unit) = (replctl(config), quoted(name), systemd::repld_unit(config));
         let verb = |verb: &str| format!("{replctl} drbd {verb} {name}");

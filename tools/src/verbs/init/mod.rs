@@ -23,7 +23,7 @@ use nbd_server::config::{Config, ConfigError, DEFAULT_FILE, Node, size};
 use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::nodes::secret;
-use repl_base::nodes::secret::HostSecret;
+use repl_base::nodes::secret::Keys;
 use repl_base::procedure::rollback::Rollback;
 use repl_base::system::systemd;
 use repl_base::ui::output::{is_brief, print};
@@ -82,7 +82,8 @@ pub(crate) struct InitArgs {
     /// Directory for the sockets [default: /run/replicator/RESOURCE]
     #[arg(long, value_name = "DIR")]
     run_dir: Option<PathBuf>,
-    /// The secret that the first host printed [default: the existing secret, or a new one]
+    /// With -, ask for the secret that the first host printed, or read it from stdin. The secret itself
+    /// works too, but other accounts can see an argument [default: the existing secret, or a new one]
     #[arg(long)]
     secret: Option<String>,
     /// Also format this node, and start repld now and at every boot
@@ -155,11 +156,7 @@ pub(crate) fn init(
     {
         None
     } else {
-        Some(secret::choose_secret(
-            &config,
-            node,
-            args.secret.as_deref(),
-        )?)
+        Some(secret::choose(&config, node, args.secret.as_deref())?)
     };
     // A secret without its config would make a retry refuse the secret of another host.
     let mut rollback = Rollback::default();
@@ -169,16 +166,25 @@ pub(crate) fn init(
     // Check this host first. If another resource uses the port, it also answers on the other hosts,
     // and the next check would report the wrong cause.
     let warnings = repl_check::before_writing(&config, node, drbd.is_some(), &check::rows())?;
-    if let (Some(HostSecret::New(_)), None) = (&secret, &args.secret) {
+    let new_keys = secret.as_ref().filter(|chosen| chosen.is_new);
+    if new_keys.is_some() && args.secret.is_none() {
         others::refuse_second_secret(&config, node)?;
     }
     rollback.track_missing_parents(&file);
-    if let Some(HostSecret::New(secret)) = &secret {
-        secret::write(&config, node, std::slice::from_ref(secret), false)?;
+    if let Some(chosen) = new_keys {
+        chosen.keys.create_file(&config, node)?;
         rollback.track_file(&config.secret_file(&node.name));
     }
     let is_further_host = args.secret.is_some();
-    args.secret = secret.map(|secret| secret.secret().text());
+    args.secret = secret.as_ref().map(|_| secret::FROM_INPUT.to_owned());
+    let secret = secret.and_then(|chosen| match chosen.keys {
+        Keys::Secret(secret) => Some(secret),
+        Keys::Issued(_) => None,
+    });
+    let repeat = |command| steps::Again {
+        command,
+        secret: secret.clone(),
+    };
     write(&file, &text, args.force)?;
     rollback.commit();
     for warning in warnings {
@@ -191,10 +197,11 @@ pub(crate) fn init(
         );
     }
     if let Some(drbd) = &drbd {
-        return print(&drbd.steps(&config, node, args.command_for(&file), prepare)?).map(drop);
+        return print(&drbd.steps(&config, node, repeat(args.command_for(&file)), prepare)?)
+            .map(drop);
     }
     let (again, started) = match unit.filter(|_| args.start) {
-        Some(unit) => (Some(args.command()), start(&config, node, &unit)),
+        Some(unit) => (Some(repeat(args.command())), start(&config, node, &unit)),
         None => (None, Ok(())),
     };
     let is_short = is_brief() && args.start && started.is_ok();
@@ -274,11 +281,9 @@ impl InitArgs {
         ] {
             words.extend(value.map(|value| format!("{option} {}", quoted(&value))));
         }
-        words.extend(
-            self.secret
-                .iter()
-                .map(|secret| format!("--secret {secret}")),
-        );
+        if self.secret.is_some() {
+            words.push(format!("--secret {}", secret::FROM_INPUT));
+        }
         if self.start {
             words.push("--start".to_owned());
         }

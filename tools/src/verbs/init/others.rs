@@ -27,8 +27,8 @@ pub(super) fn refuse_second_secret(config: &Config, me: &Node) -> Result<(), Fai
         None => Ok(()),
         Some(node) => Err(failed!(
             "{} is already set up, and this host needs the same secret: run the command that \
-             `replctl init` printed there, or add --secret SECRET (`replctl certs new` on {} \
-             prints it)",
+             `replctl init` printed there, or add `--secret -` and paste the secret that \
+             `replctl certs new` prints on {}",
             node.name,
             node.name
         )),

@@ -9,6 +9,9 @@ use repl_base::Failure;
 use super::host::Host;
 use super::{InitArgs, plan};
 
+/// The longest answer. A terminal takes no longer line.
+const LINE_BYTES_MAX: u64 = 4096;
+
 /// The largest volume that is proposed.
 const VOLUME_BYTES: u64 = 32 << 30;
 
@@ -75,7 +78,8 @@ impl<I: BufRead, O: Write> Questions<I, O> {
                 .and_then(|()| self.output.flush())
                 .map_err(failed)?;
             let mut line = String::new();
-            if self.input.read_line(&mut line).map_err(failed)? == 0 {
+            let mut input = std::io::Read::take(&mut self.input, LINE_BYTES_MAX);
+            if input.read_line(&mut line).map_err(failed)? == 0 {
                 bail!("no answer was given; nothing was written");
             }
             let answer = match (line.trim(), usual) {

@@ -5,9 +5,20 @@ use std::path::Path;
 use nbd_server::config::{Config, DEFAULT_FILE, Node, NodeRole};
 use nbd_server::shell::quoted;
 use nbd_server::tls::identity::replctl;
+use nbd_server::tls::issued::replaces_secret;
+use nbd_server::tls::secret::Secret;
 use repl_base::nodes::enrolment::enrol_command;
+use repl_base::nodes::secret::to_paste;
+use repl_base::nodes::witness_secret;
 use repl_base::system::systemd;
 use repl_base::ui::output::is_brief;
+
+/// The `init` command for the other hosts.
+pub(super) struct Again {
+    pub(super) command: String,
+    /// The answer to its question. A witness does not have that.
+    pub(super) secret: Option<Secret>,
+}
 
 /// Commands to type, in groups under headings.
 pub(super) struct Steps(String);
@@ -21,6 +32,23 @@ impl Steps {
         self.0 += &format!("\n{heading}\n");
         self.0
             .extend(commands.into_iter().map(|command| format!("  {command}\n")));
+    }
+
+    /// Adds `again` for the data hosts under `heading`, and for each other witness with `repld`.
+    pub(super) fn add_again(&mut self, config: &Config, heading: &str, again: &Again) {
+        self.add(heading, [again.command.clone()]);
+        let Some(secret) = &again.secret else {
+            return;
+        };
+        self.0 += &format!("{}\n", to_paste(secret));
+        for witness in witness_secret::witnesses(config) {
+            let heading = format!(
+                "On this host, for {}, which gets only a certificate:",
+                witness.name
+            );
+            let command = witness_secret::send_command(config, witness, &again.command);
+            self.add(&heading, [command]);
+        }
     }
 
     /// Adds the steps for the node that `repl-witness` runs, if there is one.
@@ -77,7 +105,7 @@ pub(super) fn text(
     config: &Config,
     me: &Node,
     local: bool,
-    again: Option<String>,
+    again: Option<Again>,
     started: bool,
 ) -> String {
     let file = quoted(&config.file.display().to_string());
@@ -114,7 +142,7 @@ pub(super) fn text(
             };
             steps.add("On this host, after fixing the error:", left);
         }
-        steps.add("On every other host:", [again]);
+        steps.add_again(config, "On every other data host:", &again);
     } else if local {
         steps.add("Here:", hosts().flat_map(begin));
     } else {
@@ -125,10 +153,14 @@ pub(super) fn text(
         let copy = |node: &Node| {
             let ip = node.host();
             let host = node.copy_target();
-            [
-                format!("ssh {ip} mkdir -p {dir}"),
-                format!("scp -p {file} {secret} {host}:{dir}/"),
-            ]
+            let mut commands = vec![format!("ssh {ip} mkdir -p {dir}")];
+            if replaces_secret(config, node) {
+                commands.push(format!("scp -p {file} {host}:{dir}/"));
+                commands.push(witness_secret::join_command(config, node));
+            } else {
+                commands.push(format!("scp -p {file} {secret} {host}:{dir}/"));
+            }
+            commands
         };
         steps.add(
             "On this host, to copy the config and the secret to the others:",

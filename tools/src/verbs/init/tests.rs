@@ -256,17 +256,42 @@ fn a_host_that_is_started_already_leaves_less_to_type() {
     args.start = true;
     let (config, _) = config(&args);
     let text = |started| {
-        let again = Some(args.command());
+        let again = Some(again(args.command()));
         steps::text(&config, &config.nodes[0], false, again, started)
     };
     let failed = text(false);
     assert_contains(&failed, &["systemctl enable --now repld@pbx\n"]);
     let text = text(true);
-    assert!(text.contains("On every other host:\n  replctl init --node pbx-a=10.0.0.1"));
+    assert!(text.contains("On every other data host:\n  replctl init --node pbx-a=10.0.0.1"));
     assert_contains(&text, &["--volume data=32GiB --start\n"]);
     assert!(!text.contains("scp") && !text.contains("replctl create") && !text.contains("enable"));
     assert_contains(&text, &["  replctl promote\n"]);
     assert_eq!(systemd::repld_unit(&config).as_deref(), Some("repld@pbx"));
+}
+
+fn again(command: String) -> steps::Again {
+    let secret = Some(nbd_server::tls::secret::Secret::generate().unwrap());
+    steps::Again { command, secret }
+}
+
+#[test]
+fn no_command_has_the_secret_and_a_witness_gets_only_a_certificate() {
+    let mut typed = args(&["pbx-a=10.0.0.1", "pbx-b=10.0.0.2"], &["data=1G"]);
+    typed.witness = vec!["pbx-w=10.0.0.3".to_owned()];
+    let (config, _) = config(&typed);
+    for again in [None, Some(again(typed.command()))] {
+        let secret = again.as_ref().and_then(|again| again.secret.clone());
+        let text = steps::text(&config, &config.nodes[0], false, again, true);
+        assert_contains(
+            &text,
+            &["  replctl certs witness pbx-w | ssh 10.0.0.3 'replctl "],
+        );
+        assert!(!text.contains(".secret 10.0.0.3"), "{text}");
+        if let Some(secret) = secret {
+            let mut lines = text.lines().filter(|line| line.contains(&secret.text()));
+            assert!(lines.next().unwrap().starts_with("It asks") && lines.next().is_none());
+        }
+    }
 }
 
 #[test]
@@ -275,7 +300,7 @@ fn repl_witness_gets_an_enrolment_and_never_the_secret() {
     typed.repl_witness = Some("pbx-w=203.0.113.5".to_owned());
     let (config, _) = config(&typed);
     assert!(config.nodes[2].runs_repl_witness());
-    for again in [None, Some(typed.command())] {
+    for again in [None, Some(again(typed.command()))] {
         let text = steps::text(&config, &config.nodes[0], false, again, true);
         let of_witness = text.lines().filter(|line| line.contains(" 203.0.113.5"));
         let enrol = "  replctl certs witness | ssh 203.0.113.5 repl-witness add";
@@ -399,7 +424,7 @@ fn a_failed_start_repeats_the_creation_only_if_that_has_failed() {
             &site.config,
             site.node(),
             false,
-            Some("again".to_owned()),
+            Some(again("again".to_owned())),
             false,
         )
     };
@@ -423,7 +448,7 @@ fn the_command_for_other_hosts_repeats_every_choice_but_force() {
         ..InitArgs::default()
     };
     let expected = "replctl init office --from-drbd r0 --port 7790 --journal 1g \
-                    --data-dir '/my data' --run-dir /sockets --secret abc";
+                    --data-dir '/my data' --run-dir /sockets --secret -";
     assert_eq!(
         typed.command_for(Path::new("/etc/replicator/office.toml")),
         expected
