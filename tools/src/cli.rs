@@ -275,6 +275,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             allow_stale,
             allow_unmounted,
         } => {
+            repl_check::refuse_hanging_snapshots(node)?;
             if !allow_unmounted {
                 create::refuse_unmounted(config, node)?;
             }
@@ -289,7 +290,15 @@ fn run(cli: Cli) -> Result<(), Failure> {
             if wipe {
                 lost_points::warn_of_own(config, node);
             }
-            if wipe && confirm::is_interactive() {
+            let is_last =
+                wipe && contents == Contents::Zeroed && storage::may_be_last_copy(config, node);
+            if is_last {
+                eprintln!(
+                    "replctl: no other host answers with a current copy, so {} may have the only one",
+                    node.name
+                );
+            }
+            if is_last || wipe && confirm::is_interactive() {
                 confirm::wipe(config, node, contents)?;
             }
             create::create(config, node, wipe, contents)?;
@@ -335,8 +344,15 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::Demote { force } => send(node, &Request::Demote { force }),
         Verb::SuspendIo {
             timeout,
-            max_hold: Some(limit),
-        } => storage::hold_for(node, timeout * 1000, limit * 1000),
+            max_hold: Some(verb::MaxHold::Seconds(limit)),
+        } => {
+            let id = storage::hold_for(node, timeout * 1000, limit)?;
+            repl_base::ui::output::print(&format!("{id}\n")).map(drop)
+        }
+        Verb::SuspendIo {
+            timeout,
+            max_hold: None,
+        } => storage::hold_for(node, timeout * 1000, storage::HOLD_SECONDS).map(drop),
         Verb::SuspendIo { timeout, .. } => {
             let timeout_ms = timeout * 1000;
             let bar = || Waiting::start("suspend-io", timeout_ms);
@@ -344,7 +360,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         }
         Verb::Upgrade { timeout } => requests::upgrade(node, timeout * 1000),
         Verb::ResumeIo { hold: Some(id), .. } => storage::end_hold(node, id),
-        Verb::ResumeIo { expect_hold, .. } => storage::resume_io(node, expect_hold),
+        Verb::ResumeIo { .. } => storage::resume_io(node),
         Verb::Verify { stop: true, .. } => send(node, &Request::StopVerify),
         Verb::Verify {
             repair,
@@ -523,7 +539,10 @@ mod tests {
                     force: false,
                 },
             ),
-            ("suspend-io --timeout 7", Request::SuspendIo { timeout_ms }),
+            (
+                "suspend-io --timeout 7 --max-hold none",
+                Request::SuspendIo { timeout_ms },
+            ),
             ("upgrade --timeout 7", Request::Upgrade { timeout_ms }),
             ("connect pbx-c", Request::Connect { peer: peer() }),
             (

@@ -73,8 +73,16 @@ list_disks
     done
 } > "$T/pbx.toml"
 put pbx-a /etc/replicator "$T/pbx.toml"
-accepted pbx-a "replctl create --adopt"
-cp "$T/said.log" "$T/create.log"
+# Each refusal names one disk. With the printed line, the cluster gets the stores that an earlier
+# version would have accepted.
+refused=()
+until try pbx-a "replctl create --adopt"; do
+    line=$(sed -nE 's/.*no lasting name.* add the line (.*) to (\/[^ ,]*), and run (.*)/echo \x27\1\x27 >> \2 \&\& \3/p' "$T/said.log")
+    [ -n "$line" ] && [ ${#refused[@]} -lt ${#kinds[@]} ] || die "create fails: $(cat "$T/said.log")"
+    refused+=("$(grep -oE 'REPLICATOR_DISK="[a-z]+-name[a-z]+' <<< "$line" | cut -d '"' -f 2)")
+    run pbx-a "$line"
+done
+run pbx-a "rm $(grep -oE '/etc/udev/rules.d/[^ ]*' <<< "$line") && udevadm control --reload && udevadm trigger --settle -s block"
 
 plug -b ''
 reboot_emulator pbx-a
@@ -83,15 +91,15 @@ hides_only_named_stores
 say "after the swap the host boots, and only the stores with a name of their own are hidden"
 
 for kind in "${kinds[@]}"; do
-    warnings=$(grep -c "volume $kind, has no lasting name" "$T/create.log")
-    [[ $kind:$warnings == @(*-named:0|*-nameless:1) ]] || die "create has warned $warnings times of $kind"
+    refusals=$(printf '%s\n' "${refused[@]}" | grep -cx "$kind")
+    [[ $kind:$refusals == @(*-named:0|*-nameless:1) ]] || die "create has refused $kind $refusals times"
 done
 try pbx-a "replctl check" || :
 for kind in "${kinds[@]}"; do
     [[ $kind == *-nameless ]] || expect_text "$(field "$kind" 2), the store of volume $kind, is hidden"
 done
 [ "$(grep -c 'is hidden from udev' "$T/said.log")" = 4 ] || die "check takes another disk for a hidden store"
-say "create names the stores that stay visible, and check those that are hidden"
+say "create refuses the stores that would stay visible, and check names those that are hidden"
 
 # Version 0.6.0 named a store by its slot, which the neighbour has now.
 serial=$(on pbx-a "udevadm info -q property --property ID_SERIAL --value $(field scsi-nameless-b 2)")

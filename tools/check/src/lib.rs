@@ -108,6 +108,12 @@ pub fn before_taking_disks(config: &Config, node: &Node) -> Result<(), Failure> 
     refuse("", &host)
 }
 
+/// Refuses a set-up on a host that a hypervisor's snapshot would hang.
+pub fn refuse_hanging_snapshots(node: &Node) -> Result<(), Failure> {
+    let problem = snapshots::check(node, nbd_server::internal::admin::Problem::failure);
+    problem.map_or(Ok(()), |problem| Err(Failure::Failed(problem.to_string())))
+}
+
 /// Returns the warnings for a plan of `protect`.
 pub fn before_protecting(
     config: &Config,

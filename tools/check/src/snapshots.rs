@@ -9,51 +9,62 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use nbd_server::admin::Code;
-use nbd_server::config::Node;
+use nbd_server::bounded;
+use nbd_server::config::{Node, NodeRole};
 use nbd_server::internal::admin::Problem;
+use nbd_server::shell::quoted;
 use repl_base::system::processes;
 use repl_base::ui::help::MANUAL_DIR;
 
 /// The process of Hyper-V's agent on Debian, Ubuntu and SUSE, and on RHEL.
 const HYPER_V_AGENTS: [&str; 2] = ["hv_vss_daemon", "hypervvssd"];
 
-/// Returns a warning if such an agent runs, and the journal is a file.
-pub(super) fn check(node: &Node) -> Option<Problem> {
+/// Returns a problem if such an agent runs, and the journal is a file.
+pub(super) fn check(node: &Node, problem: fn(Code, String) -> Problem) -> Option<Problem> {
     let journal = node.journal_path();
     let is_device = journal
         .metadata()
         .is_ok_and(|file| file.file_type().is_block_device());
-    if is_device {
+    if is_device || node.role != NodeRole::Data {
         return None;
     }
-    risk(&journal, processes::all().filter_map(processes::name))
+    let named = |pid| Some((processes::name(pid)?, pid));
+    let (agent, pid) = processes::all()
+        .filter_map(named)
+        .find(|(name, _)| HYPER_V_AGENTS.contains(&name.as_str()))?;
+    let groups = bounded::text(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+    let (seen, remedy) = words(&journal, &agent, &groups);
+    Some(problem(Code::RiskyHost, seen).fix(remedy))
 }
 
-fn risk(journal: &Path, mut running: impl Iterator<Item = String>) -> Option<Problem> {
-    let agent = running.find(|name| HYPER_V_AGENTS.contains(&name.as_str()))?;
+/// Returns the risk and its remedy. `groups` are the agent's control groups.
+fn words(journal: &Path, agent: &str, groups: &str) -> (String, String) {
     let seen = format!(
         "a checkpoint or backup by Hyper-V can hang this host while it serves, because {agent} \
          waits for the mounted volume while the file system of the journal {} is frozen",
         journal.display()
     );
+    // The unit's name differs between distributions, and udev starts it even if it is disabled.
+    let unit = groups
+        .rsplit(['/', '\n'])
+        .find(|name| name.ends_with(".service"));
     let remedy = format!(
-        "move the journal to a partition without a file system, as in \
-         {MANUAL_DIR}/reference/disks.md under \"Snapshots of a virtual machine\""
+        "turn that agent off with systemctl mask --now {}, so that a checkpoint is like a power cut; \
+         or move the journal to a partition without a file system, with replctl init --journal DEVICE \
+         or as in {MANUAL_DIR}/reference/disks.md under \"Snapshots of a virtual machine\"",
+        quoted(unit.unwrap_or(agent))
     );
-    Some(Problem::warning(Code::RiskyHost, seen).fix(remedy))
+    (seen, remedy)
 }
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
     #[test]
-    fn only_the_agent_of_hyper_v_is_named() {
-        let risk = |names: &str| super::risk("/j".as_ref(), names.split(' ').map(str::to_owned));
-        assert_eq!(risk("qemu-ga vmtoolsd waagent hv_kvp_daemon"), None);
-        assert!(
-            risk("sshd hypervvssd")
-                .unwrap()
-                .seen
-                .contains("because hypervvssd waits")
-        );
+    fn the_remedy_names_the_unit_of_the_running_agent() {
+        let groups = "0::/system.slice/hv-vss-daemon.service\n";
+        let (_, remedy) = words("/journal".as_ref(), "hv_vss_daemon", groups);
+        assert!(remedy.contains("systemctl mask --now hv-vss-daemon.service,"));
     }
 }

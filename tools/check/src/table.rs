@@ -6,7 +6,7 @@ use nbd_server::internal::admin::Problem;
 use crate::backing_files::{self as files, has_idle_files, has_idle_stores, has_volumes};
 use crate::host::Host;
 use crate::observer::Stage::{Access, Cluster, Daemon, Files, Paths, Peers, Platform, Start};
-use crate::observer::User::{Check, Drbd, Init, Layout, Protect};
+use crate::observer::User::{Check, Drbd, Init, Layout};
 use crate::observer::{Observer, always, row};
 use crate::{
     cluster, contents, encryption, exposure, limits, peers, platform, programs, running, snapshots,
@@ -62,7 +62,8 @@ pub(crate) fn rows() -> Vec<Observer> {
         row(Files, "failover", &[Check, Init, Drbd], always, programs::failover),
         row(Platform, "kernel", &[Check, Init], is_data, |_| platform::kernel("/".as_ref())),
         row(Platform, "selinux", &[Check, Init], is_data, |_| platform::selinux("/".as_ref())),
-        row(Platform, "snapshot", &[Check, Init, Protect], is_data, |h| snapshots::check(h.node)),
+        row(Platform, "snapshot", &[Check], always, |h| snapshots::check(h.node, Problem::warning)),
+        row(Platform, "snapshot", &[Layout], always, |h| snapshots::check(h.node, Problem::failure)),
         row(Paths, "unit", &[Check, Init, Drbd], always, |h| start::sandbox(h.config, h.node)),
         row(Paths, "address", &[Check, Layout, Drbd], is_surely_stopped, peers::own_addresses),
         row(Paths, "undo", &[Check], always, undo::check),

@@ -312,9 +312,16 @@ fn require_file_system(volume: &str, store: &Path, fs_type: &str) -> Result<(), 
     }
 }
 
-/// Warns of units that Pacemaker could not start or watch.
-fn warn_of_units(units: &[String]) {
+/// Refuses a unit that a boot starts on this host's own files, and warns of one that Pacemaker could not
+/// start or watch.
+fn check_units(units: &[String]) -> Result<(), Failure> {
     for unit in units.iter().filter(|_| systemd::is_present()) {
+        if systemd::value(Property::UnitFileState, unit).is_ok_and(|state| state == "enabled") {
+            return refuse(format!(
+                "a boot would start {unit} without the disk: run systemctl disable --now {} on each host",
+                nbd_server::shell::quoted(unit)
+            ));
+        }
         let shown = systemd::unit(&[Property::LoadState, Property::ExecStart], unit);
         let problem = match shown {
             Ok(shown) if !shown.is_loaded() => "is missing or masked on this host",
@@ -325,6 +332,7 @@ fn warn_of_units(units: &[String]) {
         };
         eprintln!("replctl: warning: the unit {unit} {problem}");
     }
+    Ok(())
 }
 
 /// Whether `ip` can be a host in a directly connected network. IPv6 is not judged.
@@ -338,20 +346,20 @@ fn is_local(ip: IpAddr, routes: &[RouteEntry]) -> bool {
 
 /// Pacemaker's first start demotes a Primary that it has not promoted, and its devices take their
 /// volumes over.
-fn warn_of_clients(config: &Config, node: &Node, graph: Option<&Graph<'_>>) {
+fn refuse_clients(config: &Config, node: &Node, graph: Option<&Graph<'_>>) -> Result<(), Failure> {
     let devices = graph.iter().flat_map(|graph| &graph.devices);
     let managed = Vec::from_iter(devices.filter_map(|e| cib::parameter(e, "volume")));
     let demote = graph.map_or(", and run replctl demote there", |_| "");
     for report in reports_of(config, node, &config.nodes) {
-        let in_use = report.volumes.iter().filter(|v| v.nbd_clients > Some(0));
-        for volume in in_use.filter(|v| !managed.contains(&v.name.as_str())) {
-            eprintln!(
-                "replctl: warning: {} is in use on {}, and the load can fail its I/O: first \
-                 unmount and detach it{demote}",
+        let mut in_use = report.volumes.iter().filter(|v| v.nbd_clients > Some(0));
+        if let Some(volume) = in_use.find(|v| !managed.contains(&v.name.as_str())) {
+            return refuse(format!(
+                "{} is in use on {}, and the load can fail its I/O: first unmount and detach it{demote}",
                 volume.name, report.node
-            );
+            ));
         }
     }
+    Ok(())
 }
 
 pub fn run(config: &Config, node: &Node, args: &PacemakerArgs) -> Result<(), Failure> {
@@ -410,14 +418,14 @@ pub fn run(config: &Config, node: &Node, args: &PacemakerArgs) -> Result<(), Fai
         eprintln!("replctl: Pacemaker runs all of that already, so there is nothing to load");
         return Ok(());
     }
-    warn_of_units(&args.unit);
+    check_units(&args.unit)?;
     for address in args.address.iter().filter(|a| !is_local(a.ip, &routes)) {
         eprintln!("replctl: warning: {address} is no address in a network of this host");
     }
     if !is_in_path(&format!("fsck.{}", args.fs_type)) {
         eprintln!("replctl: warning: this host has no fsck.{}", args.fs_type);
     }
-    warn_of_clients(config, node, graph.as_ref());
+    refuse_clients(config, node, graph.as_ref())?;
     let (load, text) = match shell {
         Shell::Pcs => (
             "sh FILE",

@@ -14,7 +14,6 @@ use repl_base::nodes::room::{Need, Size, Survey};
 use repl_base::nodes::send::{send, send_with_bar};
 use repl_base::system::blkid;
 use repl_base::ui::bar::Waiting;
-use repl_base::ui::output::print;
 use repl_volume::hiding;
 
 use super::{confirm, requests};
@@ -166,6 +165,13 @@ pub(super) fn add_volume(
 ) -> Result<(), Failure> {
     let listed = config.volumes.iter().find(|v| v.name == volume);
     listed.map_or(Ok(()), |volume| require_room(config, node, volume))?;
+    if let Some(path) = listed
+        .filter(|_| node.role == nbd_server::config::NodeRole::Data)
+        .map(|v| node.store_path(v))
+        && let Some(why) = repl_volume::hiding::lacks_name(config, &volume, &path)?
+    {
+        bail!("cannot use {}: {why}", path.display());
+    }
     let request = Request::AddVolume { volume, timeout_ms };
     let bar = || Waiting::start("add-volume", timeout_ms);
     send_with_bar(bar, node, &request).map_err(|failure| match listed {
@@ -208,16 +214,47 @@ pub(super) fn warn_of_foreign_stores(config: &Config, node: &Node) {
     }
 }
 
-/// Holds writes with a time limit, and prints the hold's id.
-pub(super) fn hold_for(node: &Node, timeout_ms: u64, limit_ms: u64) -> Result<(), Failure> {
+/// Whether this stopped node has data, and no other node is known to have a current copy.
+pub(super) fn may_be_last_copy(config: &Config, node: &Node) -> bool {
+    use repl_base::nodes::{on_disk, queries};
+    let is_data = |node: &&Node| node.role == nbd_server::config::NodeRole::Data;
+    let others = config.nodes.iter().filter(|other| other.name != node.name);
+    let is_current =
+        |status: &nbd_server::admin::Status| status.epoch > 0 && queries::has_current_disks(status);
+    is_data(&node)
+        && !on_disk::is_running(&node.data_dir)
+        && on_disk::has_history(node)
+        && !(queries::reports_of(config, node, others.filter(is_data)).iter())
+            .any(|report| is_current(report))
+}
+
+/// The default limit of a hold, so that a killed script cannot stop the writes for good.
+pub(super) const HOLD_SECONDS: u64 = 30 * 60;
+
+/// Holds writes with a time limit.
+pub(super) fn hold_for(
+    node: &Node,
+    timeout_ms: u64,
+    limit_seconds: u64,
+) -> Result<HoldId, Failure> {
     let bar = Waiting::start("suspend-io", timeout_ms);
-    let answer = hold::begin(&mut Client::connect_to(node)?, timeout_ms, limit_ms);
+    let answer = hold::begin(
+        &mut Client::connect_to(node)?,
+        timeout_ms,
+        limit_seconds * 1000,
+    );
     drop(bar);
     let (id, notice) = answer??;
     if let Some(notice) = notice {
         eprintln!("replctl: {notice}");
     }
-    print(&format!("{id}\n")).map(drop)
+    if limit_seconds == HOLD_SECONDS {
+        eprintln!(
+            "replctl: all writes now wait until replctl resume-io, or for 30 minutes; --max-hold sets \
+             another time"
+        );
+    }
+    Ok(id)
 }
 
 /// Ends one hold. Fails if it has ended already.
@@ -225,12 +262,11 @@ pub(super) fn end_hold(node: &Node, id: HoldId) -> Result<(), Failure> {
     Ok(hold::end(&mut Client::connect_to(node)?, id)??)
 }
 
-/// Lets writes continue. With `expect_hold`, fails if the node was not holding writes.
-pub(super) fn resume_io(node: &Node, expect_hold: bool) -> Result<(), Failure> {
-    let is_held = || status_of(node).is_ok_and(|status| status.suspended == Suspended::User);
-    let lacks_hold = expect_hold && !is_held();
+/// Lets writes continue. Fails if the node was not holding writes.
+pub(super) fn resume_io(node: &Node) -> Result<(), Failure> {
+    let is_held = status_of(node).is_ok_and(|status| status.suspended == Suspended::User);
     send(node, &Request::ResumeIo)?;
-    if lacks_hold {
+    if !is_held {
         bail!(
             "discard the copy and start again: {} held no writes, so the hold ended early or was \
              on a former Primary",
@@ -248,18 +284,13 @@ mod tests {
     fn writes_always_resume_but_only_a_hold_of_the_user_is_the_expected_one() {
         let site = repl_testing::Site::new("a");
         let repld = site.mock_repld();
-        for (suspended, expect_hold, succeeds) in [
-            (Suspended::User, true, true),
-            (Suspended::Quorum, true, false),
-            (Suspended::No, true, false),
-            (Suspended::No, false, true),
+        for (suspended, succeeds) in [
+            (Suspended::User, true),
+            (Suspended::Quorum, false),
+            (Suspended::No, false),
         ] {
             repld.change(|r| r.status.suspended = suspended);
-            assert_eq!(
-                resume_io(site.node(), expect_hold).is_ok(),
-                succeeds,
-                "{suspended}"
-            );
+            assert_eq!(resume_io(site.node()).is_ok(), succeeds, "{suspended}");
             assert_eq!(repld.take_commands(), [Request::ResumeIo]);
         }
     }

@@ -44,7 +44,7 @@ pub(super) enum Verb {
     /// created, except below a mount point where nothing is mounted.
     Create {
         /// Destroy the existing node's data, or the contents of the devices; asks first on a
-        /// terminal
+        /// terminal, and always if no other host answers with a current copy
         #[arg(long)]
         wipe: bool,
         /// Keep the existing stores as a starting point, so that the resync copies only the
@@ -272,25 +272,24 @@ pub(super) enum Verb {
     /// Hold writes so that the stores can be copied
     ///
     /// Run it on the Primary. It returns when the stores of this node and of every up-to-date peer
-    /// are raw images of all acknowledged writes. They stay unchanged until replctl resume-io.
+    /// are raw images of all acknowledged writes. They stay unchanged until replctl resume-io,
+    /// or for at most 30 minutes.
     /// Reads continue. Applications that write are blocked meanwhile, so keep the pause short.
     SuspendIo {
         /// Give up after this many seconds, and let writes continue
         #[arg(long, value_name = "SECS", default_value_t = 10, value_parser = seconds(0))]
         timeout: u64,
-        /// Let writes continue by themselves this many seconds after the stores are ready, and
-        /// print an id for resume-io --hold
-        #[arg(long, value_name = "SECS", value_parser = seconds(1))]
-        max_hold: Option<u64>,
+        /// Let writes continue by themselves this many seconds after the stores are ready, or never
+        /// with none. A number also prints an id for resume-io --hold [default: 1800]
+        #[arg(long, value_name = "SECS", value_parser = max_hold)]
+        max_hold: Option<MaxHold>,
     },
     /// Let writes continue after suspend-io
     ///
-    /// With --expect-hold or --hold, it exits 0 only if writes were held the whole time. Without
-    /// them, it also exits 0 on a Primary that had no hold. After any other exit code, discard the
+    /// It exits 0 only if writes were held the whole time. After any other exit code, discard the
     /// copy: it is not a snapshot.
     ResumeIo {
-        /// Also fail if this node holds no writes, for example because it became Primary after
-        /// suspend-io
+        /// Has no effect, because resume-io always fails if this node holds no writes
         #[arg(long)]
         expect_hold: bool,
         /// End only the hold with this id from suspend-io --max-hold, and fail if it has ended
@@ -666,6 +665,22 @@ impl Verb {
             self,
             Check | Move(_) | Drill(_) | Maintenance(_) | Service(_)
         ) || matches!(self, Protect(_) | Self::Files(_) | Restore(_) | Undo(_))
+    }
+}
+
+/// The value of `suspend-io --max-hold`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum MaxHold {
+    Seconds(u64),
+    Unlimited,
+}
+
+fn max_hold(text: &str) -> Result<MaxHold, String> {
+    const SECONDS_MAX: u64 = u32::MAX as u64;
+    match (text, text.parse()) {
+        ("none", _) => Ok(MaxHold::Unlimited),
+        (_, Ok(seconds @ 1..=SECONDS_MAX)) => Ok(MaxHold::Seconds(seconds)),
+        _ => Err("give a number of seconds from 1 on, or none".to_owned()),
     }
 }
 

@@ -31,6 +31,9 @@ pub struct ProtectArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     pub(super) yes: bool,
+    /// Accept that the files of an encrypted directory are copied to disks that are not encrypted
+    #[arg(long)]
+    pub(super) allow_unencrypted: bool,
     /// Bring the service back after an interrupted run; the rescue unit runs this
     #[arg(long, hide = true, conflicts_with_all = ["dry_run", "facts"])]
     pub(super) rescue: bool,

@@ -71,6 +71,10 @@ pub(super) fn survey(
     checks::directories(job)?;
     super::provider::check_access(&job.service)?;
     running::check(job)?;
+    // `adjust --all` runs this for a protected service, and has no such option.
+    if !args.allow_unencrypted && !repl_failover::is_set_up(job.node) {
+        super::local_dirs::refuse_plain_copy(job)?;
+    }
     let stats = TreeStats::of(job.directories())?;
     let held = network::check(&job.service)?;
     network::check_free(&job.service)?;

@@ -124,6 +124,21 @@ fn hidden(table: &[Mount], dir: &Path) -> Option<String> {
     ))
 }
 
+/// Refuses to copy the files of an encrypted directory to a store that is not encrypted.
+pub(super) fn refuse_plain_copy(job: &Job<'_>) -> Result<(), Failure> {
+    let loses = |dir: &&PathBuf| {
+        repl_check::loses_encryption(job.config, job.node, dir).is_ok_and(|loses| loses)
+    };
+    match job.directories().iter().find(loses) {
+        Some(dir) => Err(failed!(
+            "{dir:?} is encrypted, but this host's copy of the volume is not: encrypt that as in \
+             {}/guides/luks.md, or add --allow-unencrypted",
+            repl_base::ui::help::MANUAL_DIR
+        )),
+        None => Ok(()),
+    }
+}
+
 fn weakened(job: &Job<'_>, dir: &Path) -> Option<String> {
     let flags = match statvfs(dir) {
         Ok(found) => found.flags(),

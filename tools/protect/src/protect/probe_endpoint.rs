@@ -2,7 +2,7 @@
 //! and those 43,000 lines a day would keep the disks of an idle system busy.
 
 use std::fs::OpenOptions;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use nbd_server::internal::config::Probe;
@@ -60,8 +60,8 @@ fn append(file: &Path) -> io::Result<()> {
 /// Cuts the section off the end of the file. That cannot damage the rest, even in a power cut. A
 /// section that others follow stays.
 fn strip(file: &Path) -> io::Result<()> {
-    let (place, mut text) = (Anchor::open(file)?, Vec::new());
-    place.reader()?.read_to_end(&mut text)?;
+    let place = Anchor::open(file)?;
+    let text = nbd_server::bounded::rest_of(place.reader()?)?;
     if let Some(rest) = text.strip_suffix(SECTION.as_bytes()) {
         let file = OpenOptions::new().write(true).open(place.path())?;
         file.set_len(rest.len() as u64)?;

@@ -22,8 +22,11 @@ fn subject(job: &Job<'_>) -> Subject {
     Subject::new(&job.service, Stance::Unprotected)
 }
 
-/// Refuses if this host lacks a container, or would run the service on other files.
+/// Refuses if this host lacks a container, would run the service on other files, or could hang.
 pub(super) fn check(job: &Job<'_>) -> Result<(), Failure> {
+    if !repl_failover::is_set_up(job.node) {
+        repl_check::refuse_hanging_snapshots(job.node)?;
+    }
     let findings = Subject::new(&job.service, Stance::Standby)
         .audit_paths()
         .map_err(Failure::Failed)?;

@@ -105,8 +105,9 @@ fn refuse_other_node(config: &Config, node: &Node) -> Result<(), CreateError> {
     })
 }
 
-/// Refuses a device that a boot needs. Hiding or wiping it would stop the boot.
-fn refuse_needed_at_boot(config: &Config, node: &Node) -> Result<(), CreateError> {
+/// Refuses a device that a boot needs, because hiding or wiping it would stop the boot. Also refuses a
+/// store that a boot could mount, because udev cannot hide it.
+fn refuse_used_at_boot(config: &Config, node: &Node) -> Result<(), CreateError> {
     let stores = config.volumes.iter().map(|volume| node.store_path(volume));
     let paths = stores.chain([node.journal_path()]);
     for path in paths.filter(|_| node.role == NodeRole::Data) {
@@ -119,6 +120,18 @@ fn refuse_needed_at_boot(config: &Config, node: &Node) -> Result<(), CreateError
             Err(why) => format!("it is unknown whether a boot needs it: {why}"),
         };
         return Err(failed("use", &path)(io::Error::other(why)));
+    }
+    for volume in config
+        .volumes
+        .iter()
+        .filter(|_| node.role == NodeRole::Data)
+    {
+        let path = node.store_path(volume);
+        let why = hiding::lacks_name(config, &volume.name, &path)
+            .unwrap_or_else(|why| Some(format!("it is unknown whether udev can hide it: {why}")));
+        why.map_or(Ok(()), |why| {
+            Err(failed("use", &path)(io::Error::other(why)))
+        })?;
     }
     Ok(())
 }
@@ -166,7 +179,7 @@ pub fn check_take_over(config: &Config, node: &Node, wipe: bool) -> Result<(), C
     refuse_unmounted(config, node)?;
     refuse_other_node(config, node)?;
     refuse_foreign(config, node)?;
-    refuse_needed_at_boot(config, node)?;
+    refuse_used_at_boot(config, node)?;
     let journal = BackingFile::inspect(&node.journal_path(), wipe)?;
     if let Some(bytes) = journal.device_bytes() {
         config.check_journal(journal.path(), bytes)?;
@@ -190,7 +203,7 @@ fn format_node(
     refuse_foreign(config, node)?;
     // DRBD's service has stopped by now, so a take-over must go on. It leaves such a disk visible.
     if release.is_none() {
-        refuse_needed_at_boot(config, node)?;
+        refuse_used_at_boot(config, node)?;
     }
     make_dir(&node.data_dir)?;
     make_dir(&node.run_dir)?;

@@ -10,6 +10,8 @@ use repl_base::Failure;
 use repl_base::system::paths::{paths_in, real};
 use repl_base::system::programs;
 
+use super::identity::ZVOL_LINK;
+
 pub(super) fn has_udev() -> bool {
     Path::new("/run/udev/control").exists()
 }
@@ -102,8 +104,12 @@ impl Devices {
             let (name, value) = line.strip_prefix("E: ")?.split_once('=')?;
             Some((format!("ENV{{{name}}}"), value.to_owned()))
         };
-        let device = |text: &str| Device {
-            values: text.lines().filter_map(value).collect(),
+        let device = |text: &str| {
+            let mut device = Device::with(text.lines().filter_map(value).collect());
+            let zvol = device.links().find(|link| link.starts_with("/dev/zvol/"));
+            let zvol = zvol.map(|link| (ZVOL_LINK.to_owned(), link["/dev/".len()..].to_owned()));
+            device.values.extend(zvol);
+            device
         };
         let mut all = Vec::from_iter(database.split("\n\n").map(device));
         // The single paths to an NVMe disk have no node.

@@ -9,6 +9,8 @@ use super::names::{SERIAL, SHORT_SERIAL, WWN, follows_disk};
 
 /// The key with which the admin names a disk that has no lasting name.
 pub(super) const GIVEN_NAME: &str = "ENV{REPLICATOR_DISK}";
+/// The key of a zvol's link, which ZFS's own rule sets before ours. A zvol has no other lasting name.
+pub(super) const ZVOL_LINK: &str = "SYMLINK";
 const TYPE: &str = "ENV{DEVTYPE}";
 const NUMBER: &str = "ATTR{partition}";
 const MAPPING: &str = "ENV{DM_UUID}";
@@ -16,10 +18,11 @@ const PARTITION: &str = "ENV{ID_PART_ENTRY_UUID}";
 
 /// The sets of keys that can name a disk, best first. Cheap disks share a WWN, and the `ID_SERIAL`
 /// of NVMe disks has changed between versions of udev.
-const NAMES: [&[&str]; 7] = [
+const NAMES: [&[&str]; 8] = [
     &[GIVEN_NAME],
     &[MAPPING],
     &["ENV{MD_UUID}"],
+    &[ZVOL_LINK],
     &["ATTR{loop/backing_file}"],
     &[WWN, SHORT_SERIAL],
     &[SERIAL],
@@ -135,6 +138,12 @@ mod tests {
             .into_iter()
             .next()?;
         Some(identity.conditions().replace("ENV{", "").replace('}', ""))
+    }
+
+    #[test]
+    fn a_zvol_is_named_by_its_link_and_never_by_its_number() {
+        let conditions = named(&["zd16 DEVLINKS=/dev/zvol/tank/pbx"]).unwrap();
+        assert_eq!(conditions, r#"DEVTYPE=="disk", SYMLINK=="zvol/tank/pbx""#);
     }
 
     #[test]

@@ -63,6 +63,26 @@ pub(crate) fn needed_at_boot(path: &Path) -> Result<Option<String>, Failure> {
     Ok(Needs::read(&all)?.place_for(disk, &all)?.map(str::to_owned))
 }
 
+/// Returns why no rule could hide the store at `path`, with the remedy.
+pub fn lacks_name(config: &Config, volume: &str, path: &Path) -> Result<Option<String>, Failure> {
+    if unit(config).is_none() || devices::number_at(path).is_none() {
+        return Ok(None);
+    }
+    let all = Devices::read()?;
+    let nameless = all
+        .at(path)
+        .filter(|disk| identity::Identity::candidates(disk, &all).is_empty());
+    Ok(nameless.map(|disk| {
+        format!(
+            "it has no lasting name of its own, so it cannot be hidden from udev, and a boot could \
+             mount it without replication. Give it a serial number, or use a GPT partition or a logical \
+             volume on it. Or, {}, and run udevadm control --reload && udevadm trigger --settle {}",
+            survey::naming_step(volume, disk),
+            path.display()
+        )
+    }))
+}
+
 /// Hides the stores that this process has taken for a new node. A failure is only a warning,
 /// because each start of `repld` repeats the attempt.
 pub fn begin(config: &Config, node: &Node) {

@@ -236,15 +236,8 @@ impl Store {
         );
         let look_again =
             format!("udevadm control --reload && udevadm trigger --settle {path} && {start}");
-        let place = match device.property("ID_PATH") {
-            "" => identity::condition("KERNEL", &name),
-            port => identity::condition("ENV{ID_PATH}", port),
-        };
-        let naming = format!(
-            "only if no other disk can take its place, add the line {place}, {GIVEN_NAME}=\"{}-{name}\" to \
-             {NAMES_FILE}, start repld, and run {look_again}",
-            self.volume
-        );
+        let naming = naming_step(&self.volume, device);
+        let naming = format!("{naming}, start repld, and run {look_again}");
         Some(match self.obstacle.as_ref()? {
             Obstacle::Boot(place) => visible(
                 &format!("may be needed at boot by {place}"),
@@ -272,6 +265,23 @@ impl Store {
             ),
         })
     }
+}
+
+/// Returns the step with which the admin gives a disk a name.
+pub(super) fn naming_step(volume: &str, device: &Device) -> String {
+    let name = device
+        .node()
+        .file_name()
+        .unwrap_or_default()
+        .to_string_lossy();
+    let place = match device.property("ID_PATH") {
+        "" => identity::condition("KERNEL", &name),
+        port => identity::condition("ENV{ID_PATH}", port),
+    };
+    format!(
+        "only if no other disk can take its place, add the line {place}, {GIVEN_NAME}=\"{volume}-{name}\" \
+         to {NAMES_FILE}"
+    )
 }
 
 #[cfg(test)]
