@@ -256,7 +256,11 @@ fn run(cli: Cli) -> Result<(), Failure> {
             ..
         } => can_stop::can_stop(config, node, Duration::from_secs(wait), announce, when_idle),
         Verb::Pacemaker(args) => repl_pacemaker::verb::run(config, node, &args),
-        Verb::ReportPacemaker => repl_pacemaker::reporter::serve(config, node),
+        Verb::ReportPacemaker => repl_pacemaker::reporter::serve(
+            config,
+            node,
+            repl_service::audit::leaks_under_pacemaker,
+        ),
         Verb::HideStores => repl_volume::hiding::follow(config, node),
         Verb::ServePoint(args) => repl_volume::undo::attach::serve(config, node, &args),
         Verb::Backup(args) => repl_protect::backup::run(config, node, &args, &confirm),

@@ -11,7 +11,7 @@ use super::attached::observe_used;
 use super::software::{List, Question, helper};
 use super::{needs, pacemaker, protection, room};
 use crate::admin::facts::containers::{self, Containers};
-use crate::admin::facts::pacemaker::NoView;
+use crate::admin::facts::pacemaker::{NoView, View};
 use crate::admin::facts::topics::{self, ConfigFile, Loaded, Supervisor};
 use crate::admin::facts::{self, Facts, Seen, Topic, encode};
 use crate::admin::service::ServiceReport;
@@ -37,9 +37,9 @@ pub(crate) struct Observer {
 
 pub(crate) fn all() -> Vec<Observer> {
     let mut parsed = Memo::default();
-    // The needs of Pacemaker's resources outlast a view, which is often late.
-    let latest = Arc::new(Mutex::new(BTreeSet::new()));
-    let known = Arc::clone(&latest);
+    // The needs and risks of Pacemaker's resources outlast a view, which is often late.
+    let latest = Arc::new(Mutex::new(View::default()));
+    let [for_needs, for_risks] = [(); 2].map(|()| Arc::clone(&latest));
     vec![
         observer(&topics::CONFIG_FILE, move |config, node| {
             config_file(config, node, &mut parsed)
@@ -50,17 +50,19 @@ pub(crate) fn all() -> Vec<Observer> {
         observer(&topics::PACEMAKER, |_, node| pacemaker::observe(node)),
         observer(&topics::PACEMAKER_VIEW, move |_, node| {
             let seen = facts::pacemaker::ask(&node.run_dir, facts::pacemaker::ANSWER_LIMIT);
-            let mut needs = lock(&latest);
             match &seen {
-                Ok(view) => needs.clone_from(&view.needs),
-                Err(NoView::NoResource) => needs.clear(),
+                Ok(view) => lock(&latest).clone_from(view),
+                Err(NoView::NoResource) => *lock(&latest) = View::default(),
                 Err(_) => {}
             }
             seen.map_err(String::from)
         }),
         observer(&topics::EQUIPMENT, move |config, node| {
-            let known = lock(&known).clone();
+            let known = lock(&for_needs).needs.clone();
             needs::observe(config, node, known)
+        }),
+        observer(&topics::RISKS, move |_, _| {
+            Ok(lock(&for_risks).risks.clone().unwrap_or_default())
         }),
         observer(&topics::MOUNTS, |config, node| {
             let used = config

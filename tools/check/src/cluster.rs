@@ -14,6 +14,8 @@ fn own_report<'a>(host: &'a Host<'_>) -> Option<&'a Report> {
 
 /// Whether the screen would repeat itself. Only warnings are left out, so no result depends on it.
 fn is_told(host: &Host<'_>, text: &str) -> bool {
+    let own = text.strip_prefix(&format!("on {}, ", host.node.name));
+    let text = own.unwrap_or(text);
     host.problems().any(|told| told.to_string().contains(text))
 }
 

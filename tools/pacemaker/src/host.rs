@@ -138,6 +138,16 @@ pub fn config_file(config: &Config) -> String {
     absolute(&config.file).display().to_string()
 }
 
+/// Returns those of `units` that systemd starts at boot.
+pub(crate) fn enabled(units: impl IntoIterator<Item = String>) -> Result<Vec<String>, Failure> {
+    let mut enabled = Vec::new();
+    for unit in units.into_iter().filter(|_| systemd::is_present()) {
+        let state = systemd::value(systemd::Property::UnitFileState, &unit)?;
+        enabled.extend((state == "enabled").then_some(unit));
+    }
+    Ok(enabled)
+}
+
 /// Judges the running configuration, or else the stored one. `None` if that lacks our disk.
 pub fn check(config: &Config, node: &Node) -> Result<Option<Vec<Problem>>, Failure> {
     if !manages(config, node) {
@@ -150,16 +160,11 @@ pub fn check(config: &Config, node: &Node) -> Result<Option<Vec<Problem>>, Failu
     let Some(graph) = graph(config, &cib) else {
         return Ok(None);
     };
-    let (has_data, mut enabled) = (node.role == NodeRole::Data, Vec::new());
+    let has_data = node.role == NodeRole::Data;
     let reset = systemd::repld_unit(config).map(|unit| build::reset_unit(&unit));
     let reset = reset.filter(|_| has_data && systemd::is_present());
-    if has_data && systemd::is_present() {
-        let units = rules::units(&graph).into_iter().chain(reset.clone());
-        for unit in units {
-            let state = systemd::value(systemd::Property::UnitFileState, &unit)?;
-            enabled.extend((state == "enabled").then_some(unit));
-        }
-    }
+    let units = rules::units(&graph).into_iter().chain(reset.clone());
+    let enabled = enabled(units.filter(|_| has_data))?;
     let votes = Votes::if_running(TIME_LIMIT);
     let unchecked = (votes.as_ref().err()).map(|why| Problem::unchecked("Corosync's votes", why));
     let votes = votes.ok().flatten();

@@ -9,7 +9,7 @@
 //! - [`view`] turns the answers of Pacemaker's tools into a fact for the verdict.
 //!
 //! These modules do no I/O, except that [`fences`] reads the clock for a ban with an end.
-//! [`cibadmin`], [`votes`], [`host`], [`partner`], [`reporter`] and [`verb`] do I/O.
+//! [`cibadmin`], [`votes`], [`host`], [`partner`], [`reporter`], [`risks`] and [`verb`] do I/O.
 //!
 //! Only this workspace uses this crate. Nothing here is an interface.
 
@@ -30,6 +30,7 @@ mod needs;
 pub mod partner;
 mod power;
 pub mod reporter;
+pub mod risks;
 pub mod rules;
 mod shells;
 mod table;

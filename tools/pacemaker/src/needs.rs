@@ -29,19 +29,21 @@ pub(crate) fn of(graph: &Graph<'_>, agents: &Path) -> BTreeSet<Need> {
             needs.insert(Need::Program("fuser".to_owned()));
         }
     }
-    for device in &graph.devices {
-        let mounts = graph.users(device, &device_of(device)).into_iter();
-        let points = mounts
-            .filter(|user| is_agent(user, "heartbeat", "Filesystem"))
-            .filter_map(|mount| cib::parameter(mount, "directory"));
-        needs.extend(points.map(|point| Need::MountPoint(point.into())));
-    }
+    needs.extend(mount_points(graph).map(|point| Need::MountPoint(point.into())));
     let clients = graph.devices.iter().filter_map(|device| client(device));
     needs.extend(clients.flat_map(Client::needs));
     needs
 }
 
-fn unit(name: &str) -> String {
+/// Returns the directories on which the disk's volumes are mounted.
+pub(crate) fn mount_points<'a>(graph: &Graph<'a>) -> impl Iterator<Item = &'a str> {
+    let users = (graph.devices.iter()).flat_map(|device| graph.users(device, &device_of(device)));
+    users
+        .filter(|user| is_agent(user, "heartbeat", "Filesystem"))
+        .filter_map(|mount| cib::parameter(mount, "directory"))
+}
+
+pub(crate) fn unit(name: &str) -> String {
     match UNIT_KINDS.iter().any(|kind| name.ends_with(kind)) {
         true => name.to_owned(),
         false => format!("{name}.service"),

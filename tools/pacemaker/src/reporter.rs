@@ -11,8 +11,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use nbd_server::admin::Finding;
 use nbd_server::admin::client::as_it_runs;
-use nbd_server::config::{Config, Node};
+use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::admin::facts::pacemaker::{self as fact, NoView, TIME_LIMIT, View};
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
@@ -21,6 +22,7 @@ use repl_base::system::programs::{output, poll};
 use repl_base::system::tree::cannot;
 
 use crate::cibadmin::{Cib, temporary, xml_of};
+use crate::risks::{Audit, Risks};
 use crate::view::{Scene, Shutdown};
 use crate::votes::Votes;
 use crate::xml::Element;
@@ -39,10 +41,13 @@ const UNIT_WAIT: Duration = Duration::from_secs(2);
 /// Pacemaker's configuration and status, Corosync's votes, and the names of our nodes.
 type Input = (Element, Votes, Vec<String>);
 
-/// The last view with its input, which saves the simulations on an idle cluster. The range has the
-/// times, in seconds since 1970, at which the scheduler gives the same answer.
 #[derive(Default)]
-struct Reporter(Option<(Input, Range<u64>, View)>);
+struct Reporter {
+    /// The last view with its input, which saves the simulations on an idle cluster. The range has
+    /// the times, in seconds since 1970, at which the scheduler gives the same answer.
+    last: Option<(Input, Range<u64>, View)>,
+    risks: Risks,
+}
 
 fn left(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
@@ -95,7 +100,7 @@ impl Reporter {
             hosts,
         );
         let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        if let Some((before, times, view)) = &self.0
+        if let Some((before, times, view)) = &self.last
             && *before == input
             && times.contains(&now_s)
         {
@@ -119,8 +124,24 @@ impl Reporter {
         let view = view
             .map_err(NoView::Other)?
             .map(|view| View { needs, ..view });
-        self.0 = view.clone().map(|view| (input, now_s..until_s.get(), view));
+        self.last = view.clone().map(|view| (input, now_s..until_s.get(), view));
+        self.risks.forget();
         Ok(view)
+    }
+
+    /// Adds this host's risks to the view that [`Self::look`] has just returned.
+    fn with_risks(&mut self, view: View, config: &Config, me: &Node, audit: Audit) -> View {
+        if let Some(((cib, ..), ..)) = &self.last
+            && me.role == NodeRole::Data
+            && self.risks.is_due()
+            && let Some(graph) = host::graph(config, &cib::resolved(cib))
+        {
+            let is_active = view.promoted.as_ref() == Some(&me.name);
+            self.risks
+                .look(&graph, &me.name, is_active.then_some(audit));
+        }
+        let risks = Some(self.risks.found().iter().map(Finding::from).collect());
+        View { risks, ..view }
     }
 }
 
@@ -190,7 +211,7 @@ fn clients(listener: &UnixListener) -> io::Result<Vec<UnixStream>> {
 
 /// Answers each connection with the present view. Returns when an update has replaced this
 /// program, and systemd then starts the new one.
-pub fn serve(config: &Config, node: &Node) -> Result<(), Failure> {
+pub fn serve(config: &Config, node: &Node, audit: Audit) -> Result<(), Failure> {
     let path = fact::socket(&as_it_runs(node).run_dir);
     // A socket of an earlier run may be left.
     let _ = fs::remove_file(&path);
@@ -205,6 +226,7 @@ pub fn serve(config: &Config, node: &Node) -> Result<(), Failure> {
             true => reporter.look(config, &node.name),
             false => Err(NoView::NoResource),
         };
+        let view = view.map(|view| reporter.with_risks(view, config, node, audit));
         // A silent Pacemaker is a fault only if its stored configuration has this very disk.
         let view = view.map_err(|why| match host::manages(config, node) {
             true => why,

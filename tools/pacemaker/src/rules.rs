@@ -130,17 +130,18 @@ pub(crate) fn units(graph: &Graph<'_>) -> Vec<String> {
     names
 }
 
+pub(crate) fn started_twice(unit: &str) -> Problem {
+    let seen = format!(
+        "systemd starts {unit} too, so after a boot it runs without the disk, and Pacemaker finds \
+         it twice"
+    );
+    problem(seen, format!("systemctl disable {}", quoted(unit)))
+}
+
 fn host(graph: &Graph<'_>, site: &Site) -> Vec<Problem> {
-    let mut faults = Vec::new();
-    for unit in units(graph).iter().filter(|u| site.enabled.contains(u)) {
-        faults.push(problem(
-            format!(
-                "systemd starts {unit} too, so after a boot it runs without the disk, and \
-                 Pacemaker finds it twice"
-            ),
-            format!("systemctl disable {}", quoted(unit)),
-        ));
-    }
+    let units = units(graph);
+    let enabled = units.iter().filter(|unit| site.enabled.contains(unit));
+    let mut faults = Vec::from_iter(enabled.map(|unit| started_twice(unit)));
     if site.disconnects_clients {
         faults.push(manual(
             "with disconnect_clients_after_ms, Pacemaker can show a disconnected device as healthy",

@@ -17,6 +17,7 @@ mod rules;
 mod tests;
 pub mod watch;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
 use std::time::Duration;
@@ -40,6 +41,8 @@ use programs::Programs;
 
 /// How long an audit may take.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// Under Pacemaker, the answer about its resources waits for the audit.
+const PACEMAKER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A finding must still be there after this time. Cron jobs and refused starts are shorter.
 const CONFIRM_PAUSE: Duration = Duration::from_secs(1);
 /// How long to wait for a killed process. One that waits for a device ends only later.
@@ -173,6 +176,16 @@ impl Subject {
         })?;
         result.recv_timeout(limit).map_err(late)?
     }
+}
+
+/// Audits a service that Pacemaker runs on this host. See `repl_pacemaker::risks::Audit`.
+pub fn leaks_under_pacemaker(
+    declared: &ServiceConfig,
+) -> Result<BTreeMap<PathBuf, String>, String> {
+    let subject = Subject::new(declared, Stance::Active);
+    subject.within(PACEMAKER_TIMEOUT, Scope::Running, |scene| {
+        Ok(scene.complete()?.leaks_under_pacemaker())
+    })?
 }
 
 /// Returns a finding that no single command repairs.

@@ -40,6 +40,8 @@ pub(crate) const NOT_ENABLED: Topic<Vec<String>> = Topic::new("not-enabled", "en
 /// Whether Pacemaker manages the node.
 pub(crate) const PACEMAKER: Topic<bool> = Topic::new("pacemaker", "cluster managers", 30);
 pub(crate) const PACEMAKER_VIEW: Topic<View> = Topic::new("pacemaker-view", "resources", 10);
+/// [`View::risks`] of the last view.
+pub(crate) const RISKS: Topic<Vec<Finding>> = Topic::new("risks", "resources", 10);
 pub(crate) const EQUIPMENT: Topic<Equipment> = Topic::new("equipment", "programs", 30);
 /// The settings and crontabs that the service uses.
 pub(crate) const FILES: Topic<Entries> = Topic::new("files", "local files", 30);
@@ -165,6 +167,12 @@ impl Facts {
     /// Replaces the host's view with one that the caller has just got.
     pub fn set_pacemaker_view(&mut self, view: Result<View, NoView>) {
         self.set_pacemaker();
+        if let Ok(View {
+            risks: Some(risks), ..
+        }) = &view
+        {
+            self.set(&RISKS, Ok(risks.clone()));
+        }
         self.set(&PACEMAKER_VIEW, view.map_err(String::from));
     }
 

@@ -8,6 +8,7 @@ mod footprint;
 mod local;
 mod needs;
 mod offer;
+mod risks;
 mod room;
 pub(crate) mod servers;
 pub(crate) mod settings;
@@ -24,8 +25,9 @@ use crate::admin::{Code, Finding, Report, Severity};
 use crate::config::{Config, Node, NodeRole};
 
 /// The rules for each data host by itself.
-const OF_HOST: [fn(&Config, Host<'_>) -> Found; 6] = [
+const OF_HOST: [fn(&Config, Host<'_>) -> Found; 7] = [
     needs::of_host,
+    risks::of_host,
     room::of_host,
     footprint::of_host,
     offer::of_host,

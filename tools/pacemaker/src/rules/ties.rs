@@ -93,7 +93,7 @@ impl<'a> Pair<'a> {
     }
 }
 
-pub(super) fn judge(graph: &Graph<'_>) -> Vec<Problem> {
+pub(crate) fn judge(graph: &Graph<'_>) -> Vec<Problem> {
     // With the advised colocations, so that no further one is advised for the same gap.
     let (mut repaired, mut faults) = (graph.clone(), Vec::new());
     for (user, needed) in needs(graph) {

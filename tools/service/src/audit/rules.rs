@@ -1,6 +1,6 @@
 //! Decides which processes belong to the service, and what is wrong with each. Does no I/O.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use nbd_server::internal::config::Probe;
@@ -25,6 +25,14 @@ const INFRASTRUCTURE: [&str; 7] = [
     "rsyslogd",
     "syslog-ng",
 ];
+
+const PACEMAKER_UNIT: &str = "pacemaker.service";
+
+/// Returns the path that a remedy names for a file. That is never the root directory.
+fn directory_of(file: &Path) -> &Path {
+    let dir = file.parent().filter(|dir| dir.parent().is_some());
+    dir.unwrap_or(file)
+}
 
 /// The relation of a process to the service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -294,6 +302,11 @@ impl Scene {
     /// Returns the files with lasting data that a process of the service writes outside the directories.
     fn leaked_files<'a>(&'a self, process: &'a Process) -> impl Iterator<Item = &'a PathBuf> {
         let applies = self.subject.stance != Stance::Standby && self.tie(process) != Tie::Bystander;
+        self.files_elsewhere(process).filter(move |_| applies)
+    }
+
+    /// Returns the files with lasting data that any process writes outside the directories.
+    fn files_elsewhere<'a>(&'a self, process: &'a Process) -> impl Iterator<Item = &'a PathBuf> {
         let is_exempt = |path: &Path| {
             is_scratch(path) || self.is_local(path) || path.starts_with(BLUEPRINTS_DIR)
         };
@@ -303,8 +316,7 @@ impl Scene {
                     .path_of(&file.place)
                     .filter(|_| process.container.is_some())
             };
-            applies
-                && file.is_written
+            file.is_written
                 && !file.is_output
                 && file.place.is_on_disk
                 && !is_exempt(&file.path)
@@ -338,11 +350,24 @@ impl Scene {
         })
     }
 
+    /// A server that one of Pacemaker's agents has started is in Pacemaker's own unit.
+    pub(super) fn leaks_under_pacemaker(&self) -> BTreeMap<PathBuf, String> {
+        let is_member = |process: &&Process| {
+            self.units.has(&process.unit)
+                || process.unit == PACEMAKER_UNIT && self.uses_data(process)
+        };
+        let members = self.candidates().filter(is_member);
+        let leaks = members.flat_map(|process| {
+            self.files_elsewhere(process).map(|file| {
+                let found = self.describe_leak(process, "has written", file);
+                (directory_of(file).to_owned(), found.text)
+            })
+        });
+        leaks.collect()
+    }
+
     fn describe_leak(&self, process: &Process, verb: &str, file: &Path) -> Finding {
-        let dir = file
-            .parent()
-            .filter(|dir| dir.parent().is_some())
-            .unwrap_or(file);
+        let dir = directory_of(file);
         let remedy = match process.container {
             Some(_) => format!(
                 "mount a replicated directory there, or add {dir:?} to local under [service]"
