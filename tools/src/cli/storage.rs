@@ -47,6 +47,17 @@ fn require_room(config: &Config, node: &Node, volume: &Volume) -> Result<(), Fai
     Survey::of(config, node, &config.nodes, |host| need_of(host, &volumes)).require_room()
 }
 
+/// Refuses a new volume whose store on this host cannot be hidden from udev.
+fn require_name(config: &Config, node: &Node, volume: &Volume) -> Result<(), Failure> {
+    let path = node.store_path(volume);
+    if node.role == nbd_server::config::NodeRole::Data
+        && let Some(why) = hiding::lacks_name(config, &volume.name, &path)?
+    {
+        bail!("cannot use {}: {why}", path.display());
+    }
+    Ok(())
+}
+
 /// The hosts that load a new config.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reloading {
@@ -65,6 +76,9 @@ pub(super) fn require_room_for_config(
     let Some(report) = requests::optional_report(node) else {
         return Ok(());
     };
+    let is_new = |new: &&Volume| report.volumes.iter().all(|old| old.name != new.name);
+    let own = wanted.node(&node.name).map_or(node, |(_, own)| own);
+    (wanted.volumes.iter().filter(is_new)).try_for_each(|new| require_name(wanted, own, new))?;
     // Only the Primary's reload changes them.
     let volumes = growing(&report, &wanted.volumes);
     let changes_volumes = reloading == Reloading::AllHosts || report.role == Role::Primary;
@@ -165,13 +179,7 @@ pub(super) fn add_volume(
 ) -> Result<(), Failure> {
     let listed = config.volumes.iter().find(|v| v.name == volume);
     listed.map_or(Ok(()), |volume| require_room(config, node, volume))?;
-    if let Some(path) = listed
-        .filter(|_| node.role == nbd_server::config::NodeRole::Data)
-        .map(|v| node.store_path(v))
-        && let Some(why) = repl_volume::hiding::lacks_name(config, &volume, &path)?
-    {
-        bail!("cannot use {}: {why}", path.display());
-    }
+    listed.map_or(Ok(()), |volume| require_name(config, node, volume))?;
     let request = Request::AddVolume { volume, timeout_ms };
     let bar = || Waiting::start("add-volume", timeout_ms);
     send_with_bar(bar, node, &request).map_err(|failure| match listed {
