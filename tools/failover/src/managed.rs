@@ -8,6 +8,7 @@ use nbd_server::admin::service::ServiceReport;
 use nbd_server::config::{Config, Failover, Node};
 use nbd_server::internal::admin::offer::Task;
 use nbd_server::internal::admin::placement::Attachments;
+use repl_base::system::step;
 use repl_service::Clock;
 use supervisor::{Action, End, Exposure, Moment, ObservedService, Run};
 
@@ -18,6 +19,7 @@ use super::subreaper;
 /// The service that `auto-failover` runs.
 pub(super) struct Managed {
     kind: Kind,
+    node: Node,
     /// Why the last start could not begin, until that is observed.
     refusal: Option<String>,
 }
@@ -39,6 +41,7 @@ impl Managed {
     ) -> Result<Self, String> {
         let with = |kind| Self {
             kind,
+            node: node.clone(),
             refusal: None,
         };
         if let Some(declared) = &config.service {
@@ -84,6 +87,15 @@ impl Managed {
     }
 
     pub(super) fn act(&mut self, action: Action) {
+        if matches!(
+            (&self.kind, &action),
+            (Kind::Scripted(_), Action::Stop { .. })
+        ) {
+            let node = self.node.clone();
+            if let Err(why) = step::spawn("thaw", move || thaw(&node)) {
+                repl_service::say(&why);
+            }
+        }
         let result = match &mut self.kind {
             Kind::Scripted(service) => act_scripted(service, &action),
             Kind::Declared(service) => service.act(action),
@@ -162,6 +174,18 @@ fn observe_scripted(service: &mut Service) -> ObservedService {
         run,
         end,
         ..ObservedService::default()
+    }
+}
+
+/// Thaws the file systems on the node's volumes, because neither a writer nor an unmount gets past a
+/// freeze. The thaw of any other file system fails.
+fn thaw(node: &Node) {
+    for point in nbd_server::internal::mounts::mount_points(node) {
+        let mut thaw = std::process::Command::new("fsfreeze");
+        thaw.arg("--unfreeze").arg(&point);
+        if step::run(&mut thaw, Duration::MAX, &|| false).code == Some(0) {
+            repl_service::say(&repl_volume::attach::leftovers::thaw_warning(&point));
+        }
     }
 }
 

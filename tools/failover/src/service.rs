@@ -10,6 +10,7 @@ use nbd_server::config;
 use nbd_server::internal::host::child;
 use nbd_server::internal::host::priority;
 use nbd_server::program::start_error;
+use repl_base::system::processes;
 use repl_base::system::programs::ANSWER;
 use repl_base::system::systemd::SYSTEMCTL;
 use repl_base::system::systemd::bus::Stamp;
@@ -111,7 +112,7 @@ impl Word {
             Self::Start => &["start"],
             Self::Ask => &["is-active", "--quiet"],
             Self::Stop | Self::StopParts => &["stop"],
-            Self::Servers => &["show", "--property=Id,MainPID"],
+            Self::Servers => &["show", "--property=Id,ControlGroup,ControlPID"],
             Self::Parts | Self::PartsToKill => &[
                 "show",
                 "--value",
@@ -388,7 +389,7 @@ impl Service {
                         *word = say(self.systemctl, Word::Servers, &all).ok();
                     }
                     Answer::Ended(Word::Servers, status, shown) if status.success() => {
-                        let mut doomed = with_server(&shown);
+                        let mut doomed = with_server(&shown, sessions_in);
                         doomed.extend((!doomed.contains(&unit.as_str())).then_some(unit.as_str()));
                         *word = say(self.systemctl, Word::Kill, &doomed).ok();
                     }
@@ -444,14 +445,30 @@ impl Service {
     }
 }
 
-/// Returns the units that have a main process, from the answer to [`Word::Servers`].
-fn with_server(shown: &str) -> Vec<&str> {
+/// Returns the units in the answer to [`Word::Servers`] that have a process outside the session of
+/// their stop command. `sessions` lists those of a control group's processes.
+fn with_server(shown: &str, sessions: impl Fn(&str) -> Vec<i32>) -> Vec<&str> {
+    fn value<'a>(unit: &'a str, key: &str) -> &'a str {
+        let mut values = unit.lines().filter_map(|line| line.strip_prefix(key));
+        values.next().unwrap_or_default()
+    }
     let has_server = |unit: &&str| {
-        let mut pids = unit.lines().filter_map(|l| l.strip_prefix("MainPID="));
-        pids.any(|pid| pid != "0")
+        let (group, command) = (value(unit, "ControlGroup="), value(unit, "ControlPID="));
+        !group.is_empty() && sessions(group).iter().any(|id| id.to_string() != command)
     };
-    let units = shown.split("\n\n").filter(has_server).flat_map(str::lines);
-    units.filter_map(|line| line.strip_prefix("Id=")).collect()
+    let units = shown.split("\n\n").filter(has_server);
+    units.map(|unit| value(unit, "Id=")).collect()
+}
+
+/// Returns the session of each process in a control group, and below it.
+fn sessions_in(group: &str) -> Vec<i32> {
+    let inside = format!("{group}/");
+    let is_member = |pid: &i32| {
+        let groups = processes::read(pid, "cgroup").unwrap_or_default();
+        (groups.lines()).any(|line| line.ends_with(&format!(":{group}")) || line.contains(&inside))
+    };
+    let members = processes::all().filter(is_member);
+    Vec::from_iter(members.filter_map(|pid| Some(processes::stat(pid)?.session)))
 }
 
 /// Spawns `systemctl` with the given operation on `units`, without waiting for it.
@@ -569,9 +586,15 @@ mod tests {
 
     #[test]
     fn only_the_parts_with_a_server_are_killed() {
-        let shown =
-            "MainPID=7\nId=asterisk.service\n\nMainPID=0\nId=address.service\n\nId=pbx.target\n";
-        assert_eq!(with_server(shown), ["asterisk.service"]);
+        let shown = "ControlPID=0\nControlGroup=/7\nId=server.service\n\n\
+             ControlPID=8\nControlGroup=/8\nId=stop-command.service\n\n\
+             ControlPID=5\nControlGroup=/9\nId=slow-stop.service\n\n\
+             ControlPID=0\nControlGroup=\nId=address.service\n\nId=pbx.target\n";
+        let sessions = |group: &str| vec![group[1..].parse().expect("a session")];
+        assert_eq!(
+            with_server(shown, sessions),
+            ["server.service", "slow-stop.service"]
+        );
     }
 
     #[test]

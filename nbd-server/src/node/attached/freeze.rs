@@ -11,6 +11,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::host::child;
+use crate::host::runner::Runner;
 
 const PERIOD: Duration = Duration::from_secs(15);
 /// A shorter freeze is that of a snapshot or a backup.
@@ -42,7 +43,9 @@ impl Probe {
             command.arg(dir.join("x".repeat(NAME_BYTES)));
             let started = command.stdin(Stdio::null()).stderr(Stdio::null()).spawn();
             let started = started.map_err(|why| io::Error::other(format!("rmdir fails: {why}")))?;
-            let _ = child::exits_within(&started, ANSWER_TIME);
+            if !child::exits_within(&started, ANSWER_TIME) {
+                leave_unit(started.id());
+            }
             (self.started_at, self.waiting) = (Some(now), Some((started, now)));
         }
         let Some((probe, since)) = &mut self.waiting else {
@@ -56,6 +59,21 @@ impl Probe {
         }
         Ok(now >= *since + HARMLESS_TIME)
     }
+}
+
+/// Moves a probe into a scope of its own. systemd would wait for it at each stop or restart of `repld`.
+fn leave_unit(pid: u32) {
+    if std::env::var_os("INVOCATION_ID").is_none() {
+        return;
+    }
+    let call = format!(
+        "call org.freedesktop.systemd1 /org/freedesktop/systemd1 org.freedesktop.systemd1.Manager \
+         StartTransientUnit ssa(sv)a(sa(sv)) replicator-probe-{pid}.scope fail 3 PIDs au 1 {pid} \
+         DefaultDependencies b false CollectMode s inactive-or-failed 0"
+    );
+    let mut busctl = Command::new("busctl");
+    // After a failure, only a stop during the freeze is slower.
+    let _ = Runner::within(PERIOD).finish(busctl.args(call.split(' ')).stdin(Stdio::null()));
 }
 
 impl Drop for Probe {
