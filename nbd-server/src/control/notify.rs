@@ -223,7 +223,7 @@ async fn deliver(cx: Rc<Context>, queue: Rc<Queue>, outage: impl AsyncFn() -> Op
             .env("REPLICATOR_RESOURCE", resource)
             .env("REPLICATOR_NODE", node)
             .envs(message.environment())
-            .arg(&message.sentence);
+            .arg(message.argument());
         let program = notify.command.display();
         let result = programs::run_to_end("notify", command, notify.timeout).await;
         match &result {

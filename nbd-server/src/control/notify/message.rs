@@ -9,6 +9,7 @@ use crate::control::common::news::Recovery;
 pub(super) struct Message {
     /// The value of `REPLICATOR_EVENT`.
     pub(super) event: &'static str,
+    made_at: std::time::Instant,
     /// The command's argument.
     pub(super) sentence: String,
     /// The previous health; `None` if it has not been `ok` since `repld` started.
@@ -39,6 +40,7 @@ impl Message {
         }
         Self {
             event,
+            made_at: std::time::Instant::now(),
             sentence,
             before,
             health,
@@ -59,6 +61,14 @@ impl Message {
         )
     }
 
+    /// Returns the sentence. A late one says so, because the state may have changed since.
+    pub(super) fn argument(&self) -> String {
+        match self.made_at.elapsed().as_secs() {
+            0..10 => self.sentence.clone(),
+            seconds => format!("{} (as of {seconds} s ago)", self.sentence),
+        }
+    }
+
     pub(super) fn is_outage(&self) -> bool {
         !["health", "verdict"].contains(&self.event)
     }
@@ -67,6 +77,7 @@ impl Message {
     pub(super) fn of_outage(resource: &str, health: Health, recovery: Recovery) -> Self {
         Self {
             event: recovery.ending.as_str(),
+            made_at: std::time::Instant::now(),
             sentence: format!("{resource}: {}", recovery.text),
             before: Some(health),
             health,
