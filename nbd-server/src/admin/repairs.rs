@@ -280,6 +280,17 @@ pub(super) fn share_secret(config: &Config, keeper: &str, joiner: &str) -> Vec<A
             format!("install the authority of {keeper}, and a certificate that it has signed");
         return vec![Advice::manual(joiner, text), adjust(config, joiner)];
     }
+    if let Ok((_, witness)) = config.node(joiner)
+        && crate::tls::issued::replaces_secret(config, witness)
+    {
+        let (options, host) = (config_option(config), witness.host());
+        let text = format!(
+            "if {keeper} has the current secret, and {joiner} is to rejoin, send a certificate"
+        );
+        let join = crate::host::shell::quoted(&format!("replctl{options} certs join --force"));
+        let line = format!("replctl{options} certs witness {joiner} | ssh {host} {join}");
+        return vec![Advice::manual(keeper, format!("{text} with {line}"))];
+    }
     let show =
         format!("if {keeper} has the current secret, and {joiner} is to rejoin, print that secret");
     let join = format!(

@@ -56,13 +56,7 @@ impl Authority {
     /// # Errors
     /// Fails only if a crypto library rejects the fixed parameters.
     pub fn of(secret: &Secret) -> Result<Self, rcgen::Error> {
-        let mut mac = Hmac::<Sha256>::new_from_slice(secret.bytes())
-            .map_err(|_| rcgen::Error::CouldNotParseKeyPair)?;
-        mac.update(b"replicator certificate authority 1");
-        let mut key = PKCS8_ED25519.to_vec();
-        key.extend_from_slice(&mac.finalize().into_bytes());
-        let key = PrivatePkcs8KeyDer::from(key);
-        Self::with_key(KeyPair::from_pkcs8_der_and_sign_algo(&key, &PKCS_ED25519)?)
+        Self::with_key(derived_key(secret, "replicator certificate authority 1")?)
     }
 
     /// Creates the authority from a private key in PEM form.
@@ -182,6 +176,16 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         params.signed_by(key, &self.issuer)
     }
+}
+
+/// Returns the key that a secret has for one purpose. It reveals nothing about the secret.
+pub(super) fn derived_key(secret: &Secret, purpose: &str) -> Result<KeyPair, rcgen::Error> {
+    let mut mac = Hmac::<Sha256>::new_from_slice(secret.bytes())
+        .map_err(|_| rcgen::Error::CouldNotParseKeyPair)?;
+    mac.update(purpose.as_bytes());
+    let mut key = PKCS8_ED25519.to_vec();
+    key.extend_from_slice(&mac.finalize().into_bytes());
+    KeyPair::from_pkcs8_der_and_sign_algo(&PrivatePkcs8KeyDer::from(key), &PKCS_ED25519)
 }
 
 /// Creates a self-signed server certificate. Browsers ask the user to confirm it.

@@ -8,7 +8,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 pub(crate) use data_path::tls::provider;
 use rcgen::KeyPair;
@@ -29,13 +29,16 @@ use rustls::{
 
 use super::authority::{Authority, Validity, new_key};
 use super::files::{self, Expiry, FileError};
-pub use super::issued::CLOCKS_DIFFER;
 use super::issued::Issued;
 use super::names::{self, Named, dns_name};
 use super::secret::{Secret, SecretError};
 use crate::config::{Config, DEFAULT_FILE, Node};
 use crate::host::shell::quoted;
 use crate::host::small_file;
+
+/// The tolerated clock skew between hosts. A certificate issued from a secret is valid for this
+/// long before and after its creation.
+pub const CLOCKS_DIFFER: Duration = Duration::from_secs(28 * 24 * 3600);
 
 /// The credentials with which a node authenticates itself and verifies others. Cheap to clone.
 #[derive(Clone)]

@@ -2,7 +2,7 @@
 //!
 //! They prove only that node's name, so its host can neither pose as another node nor read the data.
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, UNIX_EPOCH};
 
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
@@ -10,31 +10,19 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use serde::{Deserialize, Serialize};
 
-use super::authority::{Authority, Validity, new_key};
+use super::authority::{Authority, Validity, derived_key};
 use super::names::Named;
 use super::secret::Secret;
 use crate::config::{Config, Node, NodeRole, decode};
 
-/// The tolerated clock skew between hosts. A certificate issued from a secret is valid for this
-/// long before and after its creation.
-pub const CLOCKS_DIFFER: Duration = Duration::from_secs(28 * 24 * 3600);
-/// A witness's certificate does not expire in practice: `certs roll` replaces it.
-const LIFETIME: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+/// A certificate is valid from 1970 until then. `certs roll` replaces it.
+const LIFETIME: Duration = Duration::from_secs(500 * 365 * 24 * 3600);
 
 const HEADING: &str =
     "# The certificates of a witness. They have private keys: keep them secret.\n";
 const TABLE: &str = "[[issued]]";
 const DAMAGED: &str =
     "the witness's certificate is damaged: use the unchanged output of `replctl certs witness`";
-
-/// Returns the validity of a witness's new certificate.
-pub(crate) fn lasting() -> Validity {
-    let now = SystemTime::now();
-    Validity {
-        to: now + LIFETIME,
-        ..Validity::around(now, CLOCKS_DIFFER)
-    }
-}
 
 /// Whether `node` is a witness with `repld` and a host of its own, which must not have the secret.
 pub fn replaces_secret(config: &Config, node: &Node) -> bool {
@@ -59,15 +47,20 @@ struct File {
 }
 
 impl Issued {
-    /// Issues a certificate for `node` from the authority of `secret`.
+    /// Issues a certificate for `node` from the authority of `secret`. Every call returns the same one.
     ///
     /// # Errors
-    /// Fails if the system provides no random bytes.
+    /// Fails only if a crypto library rejects the fixed parameters.
     pub fn new(secret: &Secret, node: &str) -> Result<Self, String> {
         let issue = || {
-            let (authority, key) = (Authority::of(secret)?, new_key()?);
+            let authority = Authority::of(secret)?;
+            let key = derived_key(secret, &format!("replicator witness 1 {node}"))?;
+            let validity = Validity {
+                from: UNIX_EPOCH,
+                to: UNIX_EPOCH + LIFETIME,
+            };
             Ok(Self {
-                certificate: authority.node(node, &[], &[], &key, lasting())?.pem(),
+                certificate: authority.node(node, &[], &[], &key, validity)?.pem(),
                 authority: authority.pem().to_owned(),
                 key: key.serialize_pem(),
             })
@@ -132,6 +125,8 @@ mod tests {
         let secret = Secret::generate().unwrap();
         let all = [Issued::new(&secret, "w").unwrap()];
         let text = Issued::text(&all);
+        assert!(Issued::new(&secret, "w").unwrap() == all[0]);
+        assert!(Issued::new(&secret, "x").unwrap().key != all[0].key);
         assert!(!text.contains(&secret.text()) && !Issued::is_in(secret.text().as_bytes()));
         for saved in [
             text.clone(),

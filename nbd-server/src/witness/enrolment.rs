@@ -1,6 +1,8 @@
 //! An enrolment: everything that the witness needs to serve one cluster. `replctl certs witness`
 //! prints it, and the witness keeps it as a file. It opens no connection to a data node.
 
+use std::time::{Duration, SystemTime};
+
 use serde::{Deserialize, Serialize};
 
 use super::request::WitnessRequest;
@@ -9,14 +11,17 @@ use crate::admin::client::Client;
 use crate::admin::protocol::Response;
 use crate::admin::roster::Roster;
 use crate::config::{Config, Node, decode, is_name};
-use crate::tls::authority::{Authority, new_key};
-use crate::tls::identity::{replctl, secrets};
-use crate::tls::{files, issued};
+use crate::tls::authority::{Authority, Validity, new_key};
+use crate::tls::files;
+use crate::tls::identity::{CLOCKS_DIFFER, replctl, secrets};
 
 /// The size limit of an enrolment. One with two secrets has 3 KiB.
 pub(super) const BYTES_MAX: usize = 24 << 10;
 
 const LABEL_CHARS_MAX: usize = 100;
+
+/// Certificates from a secret do not expire in practice: `certs roll` replaces them.
+const LIFETIME: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 const HEADING: &str = "# An enrolment for repl-witness. It has a private key: keep it secret.\n";
 
@@ -127,7 +132,11 @@ fn from_secrets(
         let replctl = replctl(config);
         format!("repl-witness needs encryption, and there is no secret: run `{replctl} certs new`")
     })?;
-    let validity = issued::lasting();
+    let now = SystemTime::now();
+    let validity = Validity {
+        to: now + LIFETIME,
+        ..Validity::around(now, CLOCKS_DIFFER)
+    };
     let issue = || {
         let key = new_key()?;
         let mut credentials = Vec::new();

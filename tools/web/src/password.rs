@@ -1,8 +1,7 @@
 //! Generates a user's entry for `[web.passwords]` in the config.
 
-use std::io::{BufRead, IsTerminal, Read};
+use std::io::{BufRead, Read};
 
-use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use repl_base::Failure;
 use repl_base::ui::output::print;
 
@@ -34,22 +33,8 @@ pub fn hash_password(name: &str) -> Result<(), Failure> {
 
 /// Reads one line from standard input. On a terminal, prompts for it and turns echo off.
 fn read(name: &str) -> std::io::Result<String> {
-    let stdin = std::io::stdin();
-    let shown = stdin.is_terminal().then(|| tcgetattr(&stdin)).transpose()?;
-    if let Some(shown) = &shown {
-        repl_base::text::to_stderr(&format!("Password for {name}: "));
-        let mut hidden = shown.clone();
-        hidden.local_flags.remove(LocalFlags::ECHO);
-        tcsetattr(&stdin, SetArg::TCSAFLUSH, &hidden)?;
-    }
+    let _hidden = repl_base::ui::hidden::Hidden::ask(&format!("Password for {name}: "))?;
     let mut line = String::new();
-    let read = stdin
-        .lock()
-        .take(PASSWORD_BYTES_MAX as u64 + 3)
-        .read_line(&mut line);
-    if let Some(shown) = &shown {
-        eprintln!();
-        tcsetattr(&stdin, SetArg::TCSAFLUSH, shown)?;
-    }
-    read.map(|_| line)
+    let mut input = std::io::stdin().lock().take(PASSWORD_BYTES_MAX as u64 + 3);
+    input.read_line(&mut line).map(|_| line)
 }

@@ -1,7 +1,5 @@
 //! The later check of a connection's certificates, after a reload.
 
-use std::time::Duration;
-
 use super::*;
 use crate::config::testing::Site;
 

@@ -1,7 +1,7 @@
 //! Creates, installs and replaces the cluster's secret. A replacement takes two steps.
 
 use std::fs::File;
-use std::io::{self, BufRead, IsTerminal, Read, Write};
+use std::io::{self, BufRead, Read, Write};
 use std::os::fd::AsRawFd;
 
 use nbd_server::config::{Config, Node};
@@ -14,6 +14,7 @@ use crate::Failure;
 use crate::nodes::private_files::write_text;
 use crate::nodes::queries::ask_each;
 use crate::nodes::{enrolment, witness_secret};
+use crate::ui::hidden::Hidden;
 use crate::ui::output::print;
 
 /// The limit on input from stdin, well above the length of a witness's certificates.
@@ -347,6 +348,17 @@ pub fn finish(
             name = witness.name
         );
     }
+    let (issued, others): (Vec<&Node>, Vec<_>) = (unproven.iter().copied())
+        .filter(|other| !other.runs_repl_witness())
+        .partition(|other| replaces_secret(config, other));
+    for witness in issued {
+        let (name, line) = (
+            &witness.name,
+            witness_secret::rejoin_command(config, witness),
+        );
+        text += &format!("{name} is locked out. To let it in again, run here:\n\n  {line}\n");
+    }
+    let hosts = Vec::from_iter(others.iter().map(|other| other.name.as_str())).join(" and ");
     if !hosts.is_empty() {
         text += &format!(
             "A host without the new secret is locked out. To let {hosts} in again, run there:\n\n  \
@@ -395,10 +407,10 @@ fn text(config: &Config, secrets: &[Secret]) -> String {
 fn read_keys(node: &Node, typed: Option<&str>) -> Result<Keys, Failure> {
     if let Some(typed) = typed.filter(|typed| *typed != FROM_INPUT) {
         return parse(typed).map(Keys::Secret);
-    } else if io::stdin().is_terminal() {
-        crate::text::to_stderr("Paste the secret that the first host has printed: ");
-        io::stderr().flush().map_err(Failure::Output)?;
     }
+    let prompt = "Paste the secret that the first host has printed (it is not shown): ";
+    let _hidden =
+        Hidden::ask(prompt).map_err(|error| failed!("cannot ask for the secret: {error}"))?;
     let (mut saved, mut input) = (Vec::new(), io::stdin().lock().take(INPUT_BYTES_MAX));
     let unread = |error| failed!("cannot read the secret: {error}");
     // Also accept a whole file, in any supported encoding. Its first line is a comment.

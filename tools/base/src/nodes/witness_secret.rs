@@ -47,6 +47,15 @@ pub fn join_command(config: &Config, witness: &Node) -> String {
     send_command(config, witness, &format!("{} certs join", replctl(config)))
 }
 
+/// Like [`join_command`], for a witness that has missed a change of the secret.
+pub fn rejoin_command(config: &Config, witness: &Node) -> String {
+    send_command(
+        config,
+        witness,
+        &format!("{} certs join --force", replctl(config)),
+    )
+}
+
 /// Replaces the secret's file by `given`, which must share an authority with it unless forced.
 pub(super) fn join(
     config: &Config,

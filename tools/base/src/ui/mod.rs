@@ -4,6 +4,7 @@ pub mod advice;
 pub mod bar;
 pub mod explain;
 pub mod help;
+pub mod hidden;
 pub mod output;
 pub mod status;
 pub mod top;

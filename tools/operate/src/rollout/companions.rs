@@ -71,10 +71,9 @@ pub(super) fn of(config: &Config, me: &Node, node: &Node) -> Vec<Companion> {
     paths.into_iter().filter_map(read).collect()
 }
 
-/// Reads the secret for a new host. A witness gets only its certificate, which is new each time.
+/// Reads the secret for a new host. A witness gets only its certificate.
 pub(super) fn secret(config: &Config, me: &Node, node: &Node) -> Option<Companion> {
-    let is_issued = replaces_secret(config, node);
-    let bytes = match is_issued {
+    let bytes = match replaces_secret(config, node) {
         true => witness_secret::issue(config, me, node).ok()?.into_bytes(),
         false => Config::read(&config.secret_file(&me.name)).ok()?,
     };
@@ -82,7 +81,7 @@ pub(super) fn secret(config: &Config, me: &Node, node: &Node) -> Option<Companio
         path: config.secret_file(&node.name),
         bytes,
         mode: 0o600,
-        may_differ: is_issued,
+        may_differ: false,
     })
 }
 

@@ -74,7 +74,7 @@ fn on_others(
                 true => format!(
                     "{}# {}",
                     me.name,
-                    witness_secret::join_command(config, node)
+                    witness_secret::rejoin_command(config, node)
                 ),
                 false => by_hand(node),
             };

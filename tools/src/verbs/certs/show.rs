@@ -38,7 +38,13 @@ pub(super) fn text(config: &Config, node: &Node, now: SystemTime) -> Result<Stri
     let mut line = |what: &str, text: String| out += &format!("{what:<13}{text}\n");
     let mut next = Vec::new();
     let secrets = match nbd_server::tls::identity::issued(config, node).map_err(failed)? {
-        Some(_) => {
+        Some(all) => {
+            next.extend((all.len() > 1).then(|| {
+                let command = repl_base::nodes::witness_secret::join_command(config, node);
+                format!(
+                    "once all data hosts have only the new secret, run on one of them: {command}"
+                )
+            }));
             let file = config.secret_file(&node.name);
             line(
                 "certificate",

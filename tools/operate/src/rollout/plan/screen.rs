@@ -192,7 +192,7 @@ fn risks_of(work: &Work<'_>) -> Vec<String> {
             "the service restarts on {name} for the copy, which ends its calls"
         )),
         Some(Task::Create) => Some(format!(
-            "{name} gets the secret and joins as a new node, in place of any former disks"
+            "{name} gets the secret, or as a witness a certificate, and joins as a new node, in place of any former disks"
         )),
         _ => None,
     });

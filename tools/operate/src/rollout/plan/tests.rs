@@ -309,7 +309,7 @@ fn only_a_bare_host_with_the_right_name_gets_the_secret() {
         short(&plan),
         "a install, b install, c install /secret, b adjust, a adjust, c create and start the node, a replace c, c protect"
     );
-    assert_contains(&plan.risks[0], &["c gets the secret"]);
+    assert_contains(&plan.risks[0], &["c gets the secret,"]);
     assert!(
         !cluster
             .steps_if(|facts| facts.hosts[2].has_node = true)
