@@ -7,7 +7,7 @@
 . "$(dirname "$0")/../lib.sh"
 . "$here/machines.sh"
 . "$here/asterisk/installed.sh"
-. "$here/privacy.sh"
+. "$here/stranger.sh"
 
 machines=(pbx-a pbx-b pbx-w)
 file=/etc/replicator/pbx.toml secret_file=/etc/replicator/pbx.secret
@@ -86,6 +86,8 @@ hidden_mounts() {
         run pbx-a "fsfreeze -f $dir"
         is_ok || die "a short freeze is a fault"
         wait_for 90 "the freeze is named" status_has pbx-b --all "$dir .*is frozen"
+        # A stop of repld would wait for a probe in its own control group.
+        run pbx-a "grep replicator-probe /proc/\$(pgrep -x rmdir)/cgroup"
         run pbx-a "$(grep -om 1 'fsfreeze --unfreeze [^ ]*' "$T/status.log" | head -n 1)"
         becomes_ok
         run pbx-a "mount -o remount,abort $dir; touch $dir/file || :"
@@ -93,6 +95,33 @@ hidden_mounts() {
         run pbx-a "umount $dir && { e2fsck -p /dev/data || [ \$? = 1 ]; }"
     done
 }
+
+# A child of the server ignores SIGTERM. A move ends a freeze, and a host without a majority kills that child.
+target() {
+    local n
+    run pbx-a "replctl detach /dev/data"
+    for n in pbx-a pbx-b; do
+        run $n "cd /etc/systemd/system && printf '[Unit]\nBindsTo=disk.service srv-pbx.mount server.service\n' > pbx.target &&
+            printf '[Unit]\nPartOf=pbx.target\n[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=replctl attach --take-over data /dev/data\nExecStop=replctl detach --force /dev/data\n' > disk.service &&
+            printf '[Unit]\nPartOf=pbx.target\nRequires=disk.service\nAfter=disk.service\n[Mount]\nWhat=/srv/data\nWhere=/srv/pbx\nOptions=_netdev\n' > srv-pbx.mount &&
+            printf '[Unit]\nPartOf=pbx.target\nRequires=srv-pbx.mount\nAfter=srv-pbx.mount\n[Service]\nTimeoutStopSec=20\nExecStart=/bin/bash -c \"env --ignore-signal=TERM sleep 777777 & wait\"\n' > server.service &&
+            ln -s /dev/data /srv/data && systemctl daemon-reload"
+    done
+    for n in "${machines[@]}"; do run "$n" "printf '[failover]\nunit = \"pbx.target\"\n' >> $file && systemctl restart repld@pbx"; done
+    for n in pbx-a pbx-b; do run $n "systemctl start replicator-failover@pbx"; done
+    becomes_ok
+    on pbx-a "replctl move pbx-a" > /dev/null 2>&1
+    wait_for 60 "pbx-a serves" serves pbx-a
+    run pbx-a "fsfreeze -f /srv/pbx"
+    wait_for 30 "the probe waits" on pbx-a "pgrep -x rmdir"
+    run pbx-a "replctl move pbx-b"
+    becomes_ok
+    cut_cable pbx-b replication
+    wait_for 60 "pbx-a takes over" serves pbx-a
+    ! serves pbx-b || die "the service runs on two hosts"
+    mend_cable pbx-b replication
+}
+serves() { on "$1" "pgrep -fx 'sleep 777777'" > /dev/null; }
 
 # The real fence_ipmilan asks a simulated board, and Exim delivers a mail, from repld's sandbox.
 hooks() {
@@ -123,7 +152,7 @@ END
     run pbx-b "systemctl start repld@pbx"
 }
 
-[ $# != 0 ] || set -- privacy witness hidden_mounts hooks
+[ $# != 0 ] || set -- privacy witness hidden_mounts hooks target
 need_root
 scratch
 fetch_debian

@@ -439,9 +439,10 @@ fn a_node_of_another_resource_is_rejected_and_reported() {
         fs::copy(file(&scene, VICTIM, name), old.join(name)).expect("kept");
     }
     for node in 0..3 {
+        let name = scene.cluster.name(node).to_owned();
         scene
             .cluster
-            .expect_done(node, &["create", "--wipe"])
+            .expect_done(node, &["create", "--wipe", "--confirm", &name])
             .expect("created");
     }
     scene.cluster.start_all().expect("started");

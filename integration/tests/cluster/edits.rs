@@ -218,7 +218,8 @@ fn no_reload_cuts_the_primary_off_unless_that_is_forced() {
     let good = format!("{bare}[tls]\nsecret = {:?}\n", dir.join("%n.secret"));
     let [old, new] = [0, 1].map(|_| Secret::generate().expect("random numbers").text());
     let install = |name: &str, text: &str| {
-        fs::write(dir.join(format!("{name}.secret")), text).expect("written");
+        let file = dir.join(format!("{name}.secret"));
+        nbd_server::atomic_file::write(&file, text, 0o600, true).expect("written");
     };
     for name in ["pbx-a", "pbx-b", "pbx-c"] {
         install(name, &old);

@@ -21,7 +21,11 @@ fn stores_copied_during_a_hold_have_every_acknowledged_write() {
     let load = scene.start_load(0, scene.busy_streams());
     for round in 0..3 {
         scene.await_writes(&load, 300 + 150 * round);
-        assert_eq!(ctl(&scene, 0, &["suspend-io"]), (exit::DONE, String::new()));
+        let (code, text) = ctl(&scene, 0, &["suspend-io"]);
+        assert!(
+            code == exit::DONE && text.contains("or for 30 minutes"),
+            "{text}"
+        );
         let status = scene.cluster.status(0).expect("answers");
         assert_eq!((&*status.suspended, &*status.health), ("user", "degraded"));
         // During the hold, a plain copy of the stores is the same on every node.
@@ -90,8 +94,7 @@ fn a_job_whose_hold_ended_early_is_told_to_discard_its_copy() {
     discards(&scene, &["resume-io"]);
 
     // Nothing is outstanding now.
-    done(&scene, "resume-io");
-    discards(&scene, &["resume-io", "--expect-hold"]);
+    discards(&scene, &["resume-io"]);
     done(&scene, "suspend-io");
     assert_eq!(
         ctl(&scene, 0, &["resume-io", "--expect-hold"]).0,
@@ -118,7 +121,7 @@ fn resume_io_fails_if_another_node_was_promoted_during_the_hold() {
     assert!(text.contains("pbx-a"), "{text}");
     assert_eq!(
         ctl(&scene, 0, &["resume-io"]).0,
-        exit::DONE,
+        exit::FAILED,
         "nothing is held"
     );
 

@@ -193,6 +193,18 @@ fn the_held_writes_of_a_connection_that_its_client_has_given_up_never_land() {
         .socket()
         .shutdown(Shutdown::Write)
         .expect("closed");
+    // The end of the connection follows its unsent data. Until it arrives, the client has two connections.
+    let own = old.stream.socket().local_addr().expect("an address");
+    let ended = (scene.cluster).wait("the server has the end of the connection", BOUND, |_| {
+        let table = std::fs::read_to_string("/proc/net/tcp").expect("the table");
+        let is_acknowledged = |line: &str| {
+            let fields = Vec::from_iter(line.split_whitespace());
+            fields[1].ends_with(&format!(":{:04X}", own.port())) && fields[3] == "05"
+        };
+        let found = table.lines().any(is_acknowledged);
+        Ok(found.then_some(()).ok_or("no FIN-WAIT-2".to_owned()))
+    });
+    ended.expect("acknowledged");
     let mut new = remote(&scene, &one);
     let bytes = encoded(&write_of(0, &[3; BLOCK]));
     new.stream.write_all(&bytes).expect("sent");

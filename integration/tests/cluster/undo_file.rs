@@ -207,7 +207,7 @@ fn points_survive_a_stop_and_a_kill_but_not_a_start_without_undo() {
     expect(
         &scene,
         0,
-        "create --wipe",
+        "create --wipe --confirm pbx-a",
         exit::FAILED,
         &["undo file need"],
     );

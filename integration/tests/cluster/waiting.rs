@@ -9,8 +9,20 @@ use tools::cluster::exit;
 /// Wipes and recreates a node, and leaves it stopped.
 fn wipe(scene: &mut Scene, node: usize) {
     scene.cluster.kill(node).expect("killed");
-    let created = scene.cluster.expect_done(node, &["create", "--wipe"]);
+    let name = scene.cluster.name(node).to_owned();
+    let created = (scene.cluster).expect_done(node, &["create", "--wipe", "--confirm", &name]);
     created.unwrap_or_else(|error| panic!("{error}"));
+}
+
+#[test]
+fn a_script_cannot_wipe_the_only_copy_that_answers_without_naming_it() {
+    let mut scene = Scene::serving(small());
+    scene.await_caught_up(2, 0);
+    for (node, code) in [(2, exit::DONE), (1, exit::DONE), (0, exit::USAGE)] {
+        scene.cluster.terminate(node).expect("stopped");
+        let wiped = scene.cluster.ctl(node, &["create", "--wipe"], BOUND);
+        assert_eq!(wiped.expect("replctl runs").code, code, "{node}");
+    }
 }
 
 #[test]

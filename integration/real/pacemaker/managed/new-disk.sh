@@ -2,7 +2,7 @@
 # Pacemaker promotes a new disk once all nodes answer, but never a wiped node beside a used one.
 spoils_site
 [ "$layout" != qdevice ] || skip "the situation wipes a third host"
-wipe() { run "$1" "systemctl stop repld@pbx && replctl create --wipe && systemctl start repld@pbx"; }
+wipe() { run "$1" "systemctl stop repld@pbx && replctl create --wipe --confirm $1 && systemctl start repld@pbx"; }
 has_no_score() { for n in pbx-a pbx-b; do wait_for 10 "$n answers" gives $n 0 "replctl ocf monitor --started" "pbx-. is $1" && expect $n 0 "replctl ocf monitor --started" "score none"; done; }
 run pbx-a "crm_resource --meta -r files -p target-role -v Stopped"
 typed pbx-a stop
