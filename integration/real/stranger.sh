@@ -9,7 +9,7 @@ check_privacy() {
     [ ${#secret} = 35 ] || die "$1 has no secret"
     on "$1" "umask 077 && cat > $2/private && sync $2/private" <<< "$marker" || die "cannot write to $2"
     # The control shows that the search finds an open file.
-    on "$1" "cat > /run/open-control" <<< "$marker"
+    run "$1" "cat > /run/open-control" <<< "$marker"
     [ "$(search_as_stranger "$1" "$marker" "$secret")" = /run/open-control ] || die "another account finds on $1: $(< "$T/found.log")"
     run "$1" "rm /run/open-control"
     for n in "${@:3}"; do

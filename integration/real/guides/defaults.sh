@@ -110,7 +110,7 @@ target() {
     for n in "${machines[@]}"; do run "$n" "printf '[failover]\nunit = \"pbx.target\"\n' >> $file && systemctl restart repld@pbx"; done
     for n in pbx-a pbx-b; do run $n "systemctl start replicator-failover@pbx"; done
     becomes_ok
-    on pbx-a "replctl move pbx-a" > /dev/null 2>&1
+    on pbx-a "replctl move pbx-a" > /dev/null 2>&1 || :
     wait_for 60 "pbx-a serves" serves pbx-a
     run pbx-a "fsfreeze -f /srv/pbx"
     wait_for 30 "the probe waits" on pbx-a "pgrep -x rmdir"
