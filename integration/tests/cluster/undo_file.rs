@@ -212,7 +212,13 @@ fn points_survive_a_stop_and_a_kill_but_not_a_start_without_undo() {
         &["undo file need"],
     );
     edit(&scene, &huge, UNDO);
-    expect(&scene, 0, "create --wipe", exit::DONE, &["points of pbx-a"]);
+    expect(
+        &scene,
+        0,
+        "create --wipe --confirm pbx-a",
+        exit::DONE,
+        &["points of pbx-a"],
+    );
     assert!(!path.exists());
 }
 
