@@ -98,7 +98,7 @@ hidden_mounts() {
 
 # A child of the server ignores SIGTERM. A move ends a freeze, and a host without a majority kills that child.
 target() {
-    local n
+    local n cable
     run pbx-a "replctl detach /dev/data"
     for n in pbx-a pbx-b; do
         run $n "cd /etc/systemd/system && printf '[Unit]\nBindsTo=disk.service srv-pbx.mount server.service\n' > pbx.target &&
@@ -116,10 +116,10 @@ target() {
     wait_for 30 "the probe waits" on pbx-a "pgrep -x rmdir"
     run pbx-a "replctl move pbx-b"
     becomes_ok
-    cut_cable pbx-b replication
+    for cable in replication phones; do cut_cable pbx-b $cable; done
     wait_for 60 "pbx-a takes over" serves pbx-a
     ! serves pbx-b || die "the service runs on two hosts"
-    mend_cable pbx-b replication
+    for cable in replication phones; do mend_cable pbx-b $cable; done
 }
 serves() { on "$1" "pgrep -fx 'sleep 777777'" > /dev/null; }
 

@@ -79,7 +79,7 @@ refused=()
 until try pbx-a "replctl create --adopt"; do
     line=$(sed -nE 's/.*no lasting name.* add the line (.*) to (\/[^ ,]*), and run (.*)/echo \x27\1\x27 >> \2 \&\& \3/p' "$T/said.log")
     [ -n "$line" ] && [ ${#refused[@]} -lt ${#kinds[@]} ] || die "create fails: $(cat "$T/said.log")"
-    refused+=("$(grep -oE 'REPLICATOR_DISK="[a-z]+-name[a-z]+' <<< "$line" | cut -d '"' -f 2)")
+    refused+=("$(grep -oE 'REPLICATOR_DISK}="[a-z]+-name[a-z]+' <<< "$line" | cut -d '"' -f 2)")
     run pbx-a "$line"
 done
 run pbx-a "rm $(grep -oE '/etc/udev/rules.d/[^ ]*' <<< "$line") && udevadm control --reload && udevadm trigger --settle -s block"
