@@ -174,6 +174,13 @@ pub enum AdminCommand {
         /// When to give up.
         deadline: Time,
     },
+    /// Like [`Self::Promote`], but only if no term has begun after this node's own (protocol W10).
+    Resume {
+        /// The epoch of that term.
+        after: Epoch,
+        /// When to give up.
+        deadline: Time,
+    },
     /// Forces the promotion of this node alone, with its local data, in a forked history (protocol
     /// D2). The driver has obtained the operator's confirmation.
     Force {

@@ -432,6 +432,8 @@ pub fn as_it_runs(node: &Node) -> Node {
 pub(super) fn answer_timeout(request: &Request) -> Duration {
     let timeout = match request {
         Request::Promote { timeout_ms, .. }
+        | Request::PromoteToMount { timeout_ms }
+        | Request::Resume { timeout_ms }
         | Request::SuspendIo { timeout_ms }
         | Request::Upgrade { timeout_ms }
         | Request::Invalidate { timeout_ms, .. }

@@ -115,6 +115,15 @@ pub fn release(admin: &mut Client, export: &str, timeout: Duration) -> Result<()
     call(admin, &request, timeout).map(drop)
 }
 
+/// Asks for the promotion of a node whose `repld` has ended as Primary (protocol W10).
+///
+/// # Errors
+/// See [`LeaseError`].
+pub fn resume(admin: &mut Client, timeout: Duration) -> Result<(), LeaseError> {
+    let timeout_ms = millis(timeout);
+    call(admin, &Request::Resume { timeout_ms }, timeout).map(drop)
+}
+
 fn call(admin: &mut Client, request: &Request, timeout: Duration) -> Result<Response, LeaseError> {
     match admin.request_if_supported(request, timeout)? {
         None | Some(Response::NoLeases {}) => Err(LeaseError::Unsupported),

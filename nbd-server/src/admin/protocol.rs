@@ -81,6 +81,17 @@ pub enum Request {
         #[serde(default)]
         force: bool,
     },
+    /// Like an ordinary promotion, but never runs a `[fencing]` handler. For `mount`.
+    PromoteToMount {
+        /// How long to try, in milliseconds.
+        timeout_ms: u64,
+    },
+    /// Makes the node Primary again if its `repld` has ended in that role (protocol W10). For the
+    /// holder of a device.
+    Resume {
+        /// How long to try, in milliseconds.
+        timeout_ms: u64,
+    },
     /// Stops serving.
     Demote {
         /// Demotes even while clients are attached.
@@ -387,7 +398,9 @@ impl Request {
             | Self::OfferRecord { .. }
             | Self::SetFindings { .. }
             | Self::Service { .. }
+            | Self::Resume { .. }
             | Self::AwaitRestart => return None,
+            Self::PromoteToMount { .. } => "promote (mount)".to_owned(),
             Self::TakeLease {
                 volume, take_over, ..
             } => {

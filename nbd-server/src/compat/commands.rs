@@ -144,6 +144,9 @@ macro_rules! conversions {
                 $(AdminCommand::$plain_core { $($plain_field),* } => {
                     DataCommand::$plain { $($plain_field),* }
                 })+
+                AdminCommand::Resume { deadline, .. } => {
+                    DataCommand::Promote { timeout_ms: timeout_ms(deadline) }
+                }
                 AdminCommand::Invalidate { deadline, insists } => DataCommand::Invalidate {
                     timeout_ms: timeout_ms(deadline),
                     force: insists,

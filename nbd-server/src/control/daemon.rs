@@ -268,6 +268,7 @@ impl Daemon {
         runtime::spawn(Rc::clone(&self.status).run());
         runtime::spawn(Rc::clone(&self.holds).run());
         runtime::spawn(store_changes::run(Rc::clone(&self.cx)));
+        runtime::spawn(super::last_term::record(Rc::clone(&self.cx)));
         self.observers.start();
         runtime::spawn(events::run(Rc::clone(&self.cx), shared.clone()));
         let peers = Rc::clone(&self.peers);

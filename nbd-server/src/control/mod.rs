@@ -18,6 +18,7 @@
 //! | `adjust` | reloads the config |
 //! | `holds` | matches `resume-io` with `suspend-io` |
 //! | `restart` | the restart in place |
+//! | `last_term` | resumes the role after a crash or a stop |
 //! | `scrub` | scheduled verifications |
 //! | `backups` | the results of backups |
 //! | `fencing` | the fence-peer handler |
@@ -49,6 +50,7 @@ pub(crate) mod daemon;
 mod events;
 mod fencing;
 mod holds;
+mod last_term;
 mod metrics;
 mod notify;
 mod observers;

@@ -49,6 +49,14 @@ pub const FAILED_FILE: &str = "failed";
 #[doc(hidden)]
 pub const FORMER_FILE: &str = "was";
 
+/// The file that `RUN_DIR` has while a mount has made the node Primary.
+#[doc(hidden)]
+pub const MOUNT_ROLE_FILE: &str = "promoted-by-mount";
+
+/// The file in a record that has the command with which the mount helper has mounted the device.
+#[doc(hidden)]
+pub const MOUNT_LINE_FILE: &str = "mount-line";
+
 /// Decodes the name of a record's directory into the device's path.
 #[must_use]
 pub fn device_of(name: &str) -> PathBuf {
@@ -74,6 +82,8 @@ pub struct UsedDevice {
     holder: Holder,
     /// The commands that mount the file systems of a new device as they are mounted now.
     mount_commands: Vec<String>,
+    /// The text of [`MOUNT_LINE_FILE`].
+    helper_line: Option<String>,
     /// Whether something is mounted or built on the device. Only [`watched_devices`] lists others.
     is_used: bool,
     /// `None` for a device of `replctl attach`.
@@ -292,6 +302,10 @@ impl UsedDevice {
         if is_read_only {
             options += " --read-only";
         }
+        let helper_line = match &device.origin {
+            Origin::Attach(record) => read_trimmed(&record.join(MOUNT_LINE_FILE)),
+            Origin::Plain(_) => None,
+        };
         let (since_ms, holder, plain) = match device.origin {
             // A lazy unmount or a container may hold such a device for long, and serves nobody.
             Origin::Attach(record) if mounts.is_empty() && is_detached(&record) => return None,
@@ -325,13 +339,28 @@ impl UsedDevice {
             is_read_only,
             holder,
             mount_commands,
+            helper_line,
             is_used,
             plain,
         })
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    /// The path of the device.
+    #[must_use]
+    pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// The name of the export.
+    #[must_use]
+    pub fn volume(&self) -> &str {
+        &self.volume
+    }
+
+    /// The first mount point, or else the device.
+    #[must_use]
+    pub fn place(&self) -> &Path {
+        self.mounts.first().unwrap_or(&self.path)
     }
 
     /// Returns the client of the device, unless that is read-only and so carries no service.
@@ -422,6 +451,16 @@ impl UsedDevice {
         }
         prepare.push(attach(replctl(config)));
         let then_mount = |first: &[String]| [first, &self.mount_commands].concat().join(" && ");
+        if let Some(line) = self.helper_line.as_ref().filter(|_| self.mounts.len() == 1) {
+            let mount = format!("{} && {line}", prepare[0]);
+            return Remount {
+                volume: self.volume.clone(),
+                disconnect: None,
+                remove: remove[0].clone(),
+                restore: mount.clone(),
+                elsewhere: mount,
+            };
+        }
         Remount {
             volume: self.volume.clone(),
             disconnect: (self.plain.is_some()).then(|| format!("replctl detach --force {device}")),

@@ -508,3 +508,30 @@ fn a_primary_that_gives_up_its_term_waits_out_its_own_lease() {
     c.heal();
     c.conclude();
 }
+
+#[test]
+fn a_crashed_primary_resumes_only_if_no_other_term_has_begun() {
+    for (nodes, witnesses) in [(3, 0), (2, 1)] {
+        for has_other_term in [false, true] {
+            let options = Options {
+                witnesses,
+                ..of_nodes(nodes)
+            };
+            let mut c = serving(7, options);
+            c.must_write(0, 0, 1, 3);
+            let after = c.nodes[0].view.epoch;
+            c.crash(0, false);
+            if has_other_term {
+                c.must_promote(1);
+                c.must_demote(1);
+            }
+            c.restart(0);
+            let deadline = c.deadline(0, 8 * SECOND);
+            let result = c.command(0, AdminCommand::Resume { after, deadline });
+            let is_refused = matches!(result, Err(replicator::io::AdminError::OtherPrimary(_)));
+            assert_eq!(result.is_ok(), !has_other_term, "{result:?}");
+            assert_eq!(is_refused, has_other_term, "{result:?}");
+            c.conclude();
+        }
+    }
+}

@@ -159,6 +159,15 @@ impl Supervisor {
 }
 
 impl Facts {
+    /// Returns the volumes that are mounted or otherwise in use on the host.
+    ///
+    /// # Errors
+    /// The reason why that is unknown.
+    pub fn used_volumes(&self) -> Result<Vec<String>, String> {
+        let devices = self.get(&MOUNTS)?.into_iter();
+        Ok(devices.map(|device| device.volume).collect())
+    }
+
     /// Notes that Pacemaker manages the host.
     pub fn set_pacemaker(&mut self) {
         self.set(&PACEMAKER, Ok(true));

@@ -102,6 +102,8 @@ impl Commands {
             Request::StopVerify => AdminCommand::StopVerify,
             // The core has no command for these.
             Request::Status
+            | Request::PromoteToMount { .. }
+            | Request::Resume { .. }
             | Request::Watch
             | Request::AwaitNews { .. }
             | Request::Events

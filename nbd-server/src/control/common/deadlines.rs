@@ -24,6 +24,7 @@ pub(crate) fn time_until(deadline: Time) -> Duration {
 pub(crate) fn deadline_mut(command: &mut AdminCommand) -> Option<&mut Time> {
     match command {
         AdminCommand::Promote { deadline }
+        | AdminCommand::Resume { deadline, .. }
         | AdminCommand::Force { deadline }
         | AdminCommand::Drop { deadline, .. }
         | AdminCommand::Return { deadline, .. }

@@ -22,6 +22,7 @@ use crate::control::adjust::{Order, Parts, Reload};
 use crate::control::admin::Handler;
 use crate::control::common::LinkState;
 use crate::control::common::deadlines::deadline_in;
+use crate::control::last_term;
 use crate::node::protection;
 
 /// The time-out for adding or growing volumes after SIGHUP, which carries no time-out itself.
@@ -256,6 +257,14 @@ impl Daemon {
                 reservation_ms,
                 force,
             } => self.restarts.prepare(reservation_ms, force).await.map(done),
+            Request::Resume { timeout_ms } => {
+                last_term::resume(&self.cx, timeout_ms).await.map(done)
+            }
+            Request::PromoteToMount { timeout_ms } => {
+                let deadline = deadline_in(timeout_ms);
+                let promote = AdminCommand::Promote { deadline };
+                self.commands.run(promote, false).await.map(noted)
+            }
             Request::AwaitRestart => self.restarts.outcome().await.map(Response::Restarted),
             Request::LimitedHold {
                 timeout_ms,
@@ -306,7 +315,11 @@ impl Daemon {
                 run.await.map_err(|error| self.add_fencing_note(error))
             }
             AdminCommand::Force { .. } => run.await.map_err(|error| self.add_fencing_note(error)),
-            AdminCommand::Demote => run.await.map(|_| self.service.demotion_notice()),
+            AdminCommand::Demote => {
+                run.await?;
+                last_term::forget(&self.cx);
+                Ok(self.service.demotion_notice())
+            }
             AdminCommand::StopVerify => {
                 self.scrub.skip_running();
                 run.await

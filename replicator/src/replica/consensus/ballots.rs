@@ -174,7 +174,15 @@ impl Ballots {
         };
         ballot.operators.extend(operator.map(|id| (id, deadline)));
         ballot.deadline = ballot.deadline.max(deadline);
+        ballot.last_term = None;
         true
+    }
+
+    /// Lets the running promotion go on only while `epoch` is that of the last term (W10).
+    pub(crate) fn limit_promotion(&mut self, epoch: Epoch) {
+        if let Some(ballot) = self.promotion_mut() {
+            ballot.last_term = Some(epoch);
+        }
     }
 
     /// Starts a promotion, or joins the running one. There is no operator if a peer nominated this
@@ -312,6 +320,7 @@ impl Ballots {
     /// Notes that the promotion has appended its epoch record.
     pub(crate) fn on_term_began(&mut self, now: Time) {
         if let Some(ballot) = self.promotion_mut() {
+            ballot.last_term = ballot.last_term.and(Some(ballot.epoch));
             ballot.enter(Phase::Opening, now);
         }
     }

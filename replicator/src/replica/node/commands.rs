@@ -30,6 +30,14 @@ impl<M: Memory> Replica<M> {
         use AdminCommand as C;
         match command {
             C::Promote { deadline } => self.promote(id, deadline),
+            C::Resume { after, deadline } => {
+                let is_new = !self.ballots.is_candidate();
+                let result = self.promote(id, deadline);
+                if is_new && result.is_none() {
+                    self.ballots.limit_promotion(after);
+                }
+                result
+            }
             C::Force { deadline } => self.force(id, deadline),
             C::Demote => {
                 self.demote_on_request(Some(id));

@@ -317,7 +317,9 @@ impl<C: Core> Server<C> {
             return in_use(&TakeRefusal::Rewinding.to_string());
         }
         match command {
-            AdminCommand::Promote { .. } if !self.engine.core.view().serving => {
+            AdminCommand::Promote { .. } | AdminCommand::Resume { .. }
+                if !self.engine.core.view().serving =>
+            {
                 let Some(silence) = &self.disks.watch().trouble().silence else {
                     return Ok(());
                 };

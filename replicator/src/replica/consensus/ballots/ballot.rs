@@ -99,6 +99,8 @@ pub(super) struct Ballot {
     give_way_ns: u64,
     /// For a promotion: the record of the adopted config (T2).
     pub(super) adopted: RecordId,
+    /// For a promotion that only resumes this node's service: the epoch of its last term (W10).
+    pub(super) last_term: Option<Epoch>,
     /// The node to fence or unfence. A failover has none until it finds a Primary.
     pub(super) target: Option<NodeId>,
     /// The fence mark that a quorum must store. An unfence first holds the mark of the fence that
@@ -127,6 +129,7 @@ impl Ballot {
             promise_wait_ns: ANSWER_NS,
             give_way_ns: ANSWER_NS,
             adopted: RecordId::NONE,
+            last_term: None,
             target: None,
             mark: None,
             nominee: None,

@@ -66,6 +66,14 @@ impl Ballot {
         if let Some(error) = rival_history(cx) {
             return Ok(Next::End(Err(error)));
         }
+        // A witness has no log, but each epoch record carries a config.
+        let term = |r: &Report| r.config.iter().fold(r.tail.epoch, |e, c| e.max(c.at.epoch));
+        if let Some(last) = self.last_term
+            && answers.iter().any(|(_, report)| term(report) > last)
+        {
+            let text = "another node has been Primary since";
+            return Ok(Next::End(Err(AdminError::OtherPrimary(text.into()))));
+        }
         if self.phase == Phase::Promising {
             return self.evaluate_grants(cx);
         }
