@@ -89,6 +89,8 @@ tree=$work/tree
 put() { install -D -m "$1" -t "$tree/$2" "${@:3}"; } # MODE DIRECTORY FILE...
 put 755 usr/sbin "$programs"/{repld,replctl,repl-fence} tools/reset-when-fenced
 ln -s repl-fence "$tree/usr/sbin/fence_repl"
+ln -s replctl "$tree/usr/sbin/mount.replicator"
+ln -s replctl "$tree/usr/sbin/umount.replicator"
 put 644 usr/lib/systemd/system tools/systemd/*
 put 755 usr/lib/ocf/resource.d/replicator tools/ocf/*
 put 755 usr/lib/replicator tools/packages/show-stores

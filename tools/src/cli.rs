@@ -78,7 +78,8 @@ Exit codes:
 /// Runs `replctl` with these arguments, prints any error, and returns the exit code.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     let args: Vec<_> = args.into_iter().collect();
-    if let Some(code) = attach::read_if_asked(&args).or_else(failover::run_helper_if_asked) {
+    let helper = attach::helper::run_if_named(&args).or_else(|| attach::read_if_asked(&args));
+    if let Some(code) = helper.or_else(failover::run_helper_if_asked) {
         return code;
     }
     let cli = match repl_base::ui::help::parse::<Cli>(command(), &args) {
@@ -158,6 +159,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
                 .and_then(|(config, _)| config.node(&name).ok());
             return attach::agent::detach_all(node.map(|(_, node)| node));
         }
+        Verb::AwaitLastUsers => return attach::await_last_users(),
         Verb::Hold(args) => return attach::hold(&args),
         Verb::Explain { code } => {
             return explain::explain(&code, Config::load(&cli.config).ok().as_ref());
@@ -491,6 +493,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         | Verb::Attach(_)
         | Verb::Detach(_)
         | Verb::DetachForAgent
+        | Verb::AwaitLastUsers
         | Verb::Hold(_)
         | Verb::Ocf(_) => Ok(()),
     }

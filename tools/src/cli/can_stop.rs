@@ -92,6 +92,25 @@ fn warn_of_remote_devices(node: &Node) {
     }
 }
 
+/// Says what happens to a mount that no cluster manager moves. Returns whether there is one.
+fn warn_of_mounts(config: &Config, node: &Node) -> bool {
+    let is_managed = config.failover.is_some() || repl_pacemaker::host::manages(config, node);
+    let used = nbd_server::attached::used_devices(node);
+    let places = Vec::from_iter(
+        used.iter()
+            .map(|device| device.place().display().to_string()),
+    );
+    if is_managed || places.is_empty() {
+        return false;
+    }
+    eprintln!(
+        "replctl: warning: the mount of {} ends with this host, and nobody takes over: to move it, \
+         unmount it here, and mount it on another host",
+        places.join(", ")
+    );
+    true
+}
+
 fn random_pause() -> Duration {
     let percent = getrandom::u32().map_or(100, |random| random % 200);
     PAUSE * percent / 100
@@ -122,7 +141,9 @@ pub(super) fn can_stop(
     when_idle: bool,
 ) -> Result<(), Failure> {
     let (began, mut idle) = (Instant::now(), IdleWait::new(wait));
-    warn_of_remote_devices(node);
+    if !warn_of_mounts(config, node) {
+        warn_of_remote_devices(node);
+    }
     loop {
         let result = await_others(
             config,

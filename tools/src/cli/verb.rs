@@ -606,6 +606,9 @@ pub(super) enum Verb {
     /// The removal of the resource agent's devices, which repld@.service starts after repld
     #[command(hide = true)]
     DetachForAgent,
+    /// The wait for a mount's users at shutdown, which replicator-unmount.service starts
+    #[command(hide = true)]
+    AwaitLastUsers,
     /// The server of a point, which attach --at starts
     #[command(hide = true)]
     ServePoint(repl_volume::undo::attach::ServeArgs),

@@ -77,7 +77,9 @@ pub(super) fn apply(job: &mut Job<'_>, change: &Change) -> Result<(), Failure> {
         Change::CopyLast { probe_file } => copy_last(job, probe_file.as_deref())?,
         Change::Publish => transfer::publish(job)?,
         Change::NameLeftBehind => {
-            let text = left_behind::find(&job.pending).map_or_else(
+            let mut detached = job.pending.clone();
+            detached.retain(|mount| !super::by_hand::has(job, mount));
+            let text = left_behind::find(&detached).map_or_else(
                 |why| Some(format!("{why}.")),
                 |paths| plan::left_behind_text(&paths),
             );

@@ -56,6 +56,7 @@ pub(super) fn survey(
             job.config,
             &args.options,
             installed,
+            &super::by_hand::points(job),
             others.hosts.iter().all(|host| !host.is_older),
         )?)?;
         if let Some(dir) = job.directories().iter().find(|dir| !dir.is_dir()) {
@@ -88,6 +89,7 @@ pub(super) fn survey(
     } else if !plan::is_repeated(facts.progress) {
         checks::volumes(job)?;
         network::check_routes(&held)?;
+        job.record.by_hand = super::by_hand::before_protect(job);
         (job.record.units, job.record.addresses) = (Vec::new(), held);
     }
     let names = systems::of_units(&job.service.units)

@@ -7,6 +7,7 @@
 mod apply;
 mod args;
 mod brief;
+mod by_hand;
 mod carried;
 mod checks;
 mod containers;

@@ -52,6 +52,8 @@ pub(super) struct Record {
     pub(super) milestone: Milestone,
     /// The virtual addresses that this host had as its own, each with its interface.
     pub(super) addresses: Vec<(VirtualAddress, String)>,
+    /// The volumes whose mount returns with the local units.
+    pub(super) by_hand: BTreeSet<String>,
     /// The volume that was blank when `mkfs` began, until `mkfs` has ended.
     pub(super) formatting: Option<String>,
     /// The fingerprint of each finished copy, by its directory, until the service has started. A

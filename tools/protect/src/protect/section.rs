@@ -165,10 +165,13 @@ fn units(installed: &Installed, named: &[String]) -> Vec<String> {
 }
 
 /// Returns a new section. The config's parser checks its values afterwards.
+///
+/// `mounted` has the volumes that the admin has mounted, each with its mount point.
 pub(super) fn compose(
     config: &Config,
     options: &Options,
     mut installed: Installed,
+    mounted: &[(String, PathBuf)],
     allows_new_keys: bool,
 ) -> Result<String, Failure> {
     let has_provider = provider::check_option(options, allows_new_keys)?;
@@ -205,6 +208,7 @@ pub(super) fn compose(
     if systems.iter().all(|system| system.profile.is_database)
         && options.unit.is_empty()
         && found.units.is_empty()
+        && (systems.is_empty() || mounted.is_empty())
     {
         return Err(usage!(
             "no known phone system is installed on this host: install one, or name yours with \
@@ -221,10 +225,16 @@ pub(super) fn compose(
     let volume = options
         .volume
         .clone()
+        .or(mounted.first().map(|(name, _)| name.clone()))
         .or(first.map(|volume| volume.name.clone()));
+    let present = mounted
+        .iter()
+        .find(|(name, _)| Some(name) == volume.as_ref());
+    let present = present.map(|(_, point)| point);
     let point = options
         .mount
         .clone()
+        .or(present.cloned())
         .unwrap_or_else(|| real("/srv".as_ref()).join(&config.resource));
     let mount = toml::Table::from_iter([(volume.unwrap_or_default(), text_of(&target(&point)?)?)]);
 
@@ -238,7 +248,11 @@ pub(super) fn compose(
         text += "send_from_address = true\n";
     }
     text += &format!("mount = {}\ndirectories = [\n", Value::from(mount));
-    for directory in directories(&named, &systems)? {
+    let is_on_volume = |dir: &PathBuf| present.is_some_and(|point| dir.starts_with(point));
+    for directory in directories(&named, &systems)?
+        .into_iter()
+        .filter(|dir| !is_on_volume(dir))
+    {
         text += &format!("    {},\n", text_of(&directory)?);
     }
     text += &format!("]\nunits = {}\n", Value::from(units));
@@ -397,6 +411,7 @@ mod tests {
             &repl_testing::Site::new("a").config,
             &options,
             Installed::default(),
+            &[],
             true,
         );
         let table: toml::Table = text.unwrap().parse().unwrap();

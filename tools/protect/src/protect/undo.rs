@@ -16,8 +16,8 @@ use super::plan::Route;
 use super::record::Record;
 use super::reload::{self, Edit};
 use super::{
-    carried, checks, freeswitch, left_behind, local_dirs, network, probe_endpoint, running,
-    transfer, undo_file, units, volume,
+    by_hand, carried, checks, freeswitch, left_behind, local_dirs, network, probe_endpoint,
+    running, transfer, undo_file, units, volume,
 };
 
 /// Runs all checks.
@@ -29,6 +29,7 @@ pub(super) fn survey(job: &mut Job<'_>, route: Route) -> Result<Survey, Failure>
         // Only `repld` knows that this host is not the Primary.
         Route::Leave => drop(status_of(job.node)?),
         Route::Return => {
+            job.record.by_hand = by_hand::before_revert(job);
             check_return(job, &mut survey)?;
             choose_units(job)?;
         }
@@ -68,7 +69,8 @@ fn check_return(job: &Job<'_>, survey: &mut Survey) -> Result<(), Failure> {
     if repl_failover::is_set_up(job.node) && mounts.iter().all(is_mounted) {
         let complete = |mount| manifest::complete(mount, mounts).map_err(Failure::Failed);
         let mounts: Vec<_> = mounts.iter().map(complete).collect::<Result<_, _>>()?;
-        survey.left_behind = left_behind::find(&mounts).ok();
+        let detached = mounts.iter().filter(|mount| !by_hand::has(job, mount));
+        survey.left_behind = left_behind::find(&Vec::from_iter(detached.cloned())).ok();
         for mount in &mounts {
             let sources = mount.directories.iter().map(|dir| mount.source_of(dir));
             survey.immutable.extend(checks::immutable(sources));
@@ -118,6 +120,8 @@ pub(super) fn copy_back(job: &mut Job<'_>) -> Result<(), Failure> {
 
 /// Restores the units that are left, even if the step `before` has failed, and records the result.
 pub(super) fn restore_units(job: &mut Job<'_>, before: Result<(), Failure>) -> Result<(), Failure> {
+    // The units must not start on an empty mount point.
+    by_hand::mount_all(job)?;
     let record = &mut job.record;
     let result = units::restore(&record.units, &mut record.restored_units).and(before);
     if result.is_ok() {

@@ -21,6 +21,8 @@ use repl_base::system::programs::{UNLIMITED, make_change, within};
 use repl_base::system::tree::cannot;
 use repl_volume::{attach, mount};
 
+use super::by_hand;
+use super::facts::Milestone;
 use super::job::{Job, say};
 
 /// The time limit for applying the journal to the stores.
@@ -32,7 +34,7 @@ const READ_BYTES: usize = 1 << 20;
 const UNMOUNT_WAIT: Duration = Duration::from_secs(5);
 /// Returns the volume's attachment on this host.
 pub(super) fn attached(job: &Job<'_>, mount: &VolumeMount) -> Option<attach::Attached> {
-    attach::attached(job.node)
+    attach::with_plain(job.node)
         .into_iter()
         .find(|found| found.volume == mount.volume)
 }
@@ -53,6 +55,9 @@ pub(super) fn mount(
     mount: &VolumeMount,
     may_format: bool,
 ) -> Result<bool, Failure> {
+    if by_hand::has(job, mount) {
+        return by_hand::mount(job, mount).map(|()| true);
+    }
     // The lease of a host that has failed with the service is still there.
     let device = attach_afresh(job, mount, job.record.was_supervised)?;
     if blkid::kind(&device)?.is_none() {
@@ -104,22 +109,26 @@ pub(super) fn attach_afresh(
     Ok(device)
 }
 
-/// Unmounts and detaches all volumes of the service.
+/// Unmounts and detaches the volumes of the service, except those that the local units use again.
 pub(super) fn release_all(job: &Job<'_>) -> Result<(), Failure> {
-    job.service
-        .mounts
-        .iter()
-        .try_for_each(|mount| release(job, mount))
+    let stays = |mount| job.record.milestone == Milestone::Back && by_hand::has(job, mount);
+    let mut mounts = job.service.mounts.iter().filter(|mount| !stays(mount));
+    mounts.try_for_each(|mount| release(job, mount))
 }
 
 pub(super) fn release(job: &Job<'_>, mount: &VolumeMount) -> Result<(), Failure> {
     let Some(found) = attached(job, mount) else {
         return Ok(());
     };
+    attach::helper::keep_role(job.node);
     for point in found.mounted.iter().rev() {
         within(UNMOUNT_WAIT, || mount::unmount(point))?;
     }
-    mount::detach(job.config, job.node, &found.device)
+    // The mount helper has detached its own device.
+    match attach::works(found.device.as_ref()) || attached(job, mount).is_some() {
+        true => mount::detach(job.config, job.node, &found.device),
+        false => Ok(()),
+    }
 }
 
 /// Whether every byte of the volume is zero. The store is read, because it shows its holes.

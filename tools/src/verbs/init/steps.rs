@@ -177,16 +177,29 @@ pub(super) fn text(
         first_data_node(config)
     };
     let options = format!("{named}{}", node_of(first));
-    let mut commands = vec![
-        format!("replctl{options} promote"),
-        "modprobe nbd".to_owned(),
-    ];
+    // The helper finds only a config that has its resource's name, and the node of this host's name.
+    let has_helper = node_of(first).is_empty()
+        && systemd::repld_unit(config) == Some(format!("repld@{}", config.resource));
+    let mut commands = match has_helper {
+        true => Vec::new(),
+        false => vec![
+            format!("replctl{options} promote"),
+            "modprobe nbd".to_owned(),
+        ],
+    };
     for (index, volume) in config.volumes.iter().enumerate() {
         let (name, device) = (&volume.name, format!("/dev/nbd{index}"));
         let mount_point = match config.volumes.len() {
             1 => format!("/srv/{}", config.resource),
             _ => format!("/srv/{}/{name}", config.resource),
         };
+        if has_helper {
+            let source = format!("{}/{name}", config.resource);
+            commands.push(format!(
+                "mount -m -t replicator -o mkfs=ext4 {source} {mount_point}"
+            ));
+            continue;
+        }
         commands.extend([
             format!("replctl{options} attach {name} {device}"),
             format!("mkfs.ext4 {device}"),
@@ -209,7 +222,7 @@ pub(super) fn text(
         );
         let choice = match is_brief() {
             true => {
-                "Only for a plain disk, WITHOUT replctl protect (mkfs erases the volume):\n\
+                "Only for a plain disk, WITHOUT replctl protect:\n\
                  Format and mount the volumes"
             }
             false => "Or format and mount the volumes",

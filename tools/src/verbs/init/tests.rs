@@ -186,11 +186,7 @@ For Asterisk, FreePBX or FreeSWITCH, on the host that has its data:
   replctl protect --address VIRTUAL_IP/PREFIX
 
 Or format and mount the volumes, on only one host. On this host, once repld runs on all hosts:
-  replctl promote
-  modprobe nbd
-  replctl attach data /dev/nbd0
-  mkfs.ext4 /dev/nbd0
-  mkdir -p /srv/pbx && mount -o _netdev /dev/nbd0 /srv/pbx
+  mount -m -t replicator -o mkfs=ext4 pbx/data /srv/pbx
 
 If something does not start:
   replctl check
@@ -265,7 +261,7 @@ fn a_host_that_is_started_already_leaves_less_to_type() {
     assert!(text.contains("On every other data host:\n  replctl init --node pbx-a=10.0.0.1"));
     assert_contains(&text, &["--volume data=32GiB --start\n"]);
     assert!(!text.contains("scp") && !text.contains("replctl create") && !text.contains("enable"));
-    assert_contains(&text, &["  replctl promote\n"]);
+    assert_contains(&text, &["  mount -m -t replicator"]);
     assert_eq!(systemd::repld_unit(&config).as_deref(), Some("repld@pbx"));
 }
 

@@ -143,6 +143,7 @@ pub(super) fn remove_device(state: &State, method: Method, force: bool) -> Resul
         }
         server.remove();
     }
+    super::name::remove(state.device());
     lease::release(state);
     if detached == Detached::StillInUse {
         return state.record_forced_detach();

@@ -61,6 +61,21 @@ pub fn attached(node: &Node) -> Vec<Attached> {
     records(&socket).map(describe).collect()
 }
 
+/// Like [`attached`], with the used devices of `nbd-client`.
+pub fn with_plain(node: &Node) -> Vec<Attached> {
+    let mut all = attached(node);
+    for used in nbd_server::attached::used_devices(&as_it_runs(node)) {
+        if !State::of(used.path()).exists() {
+            all.push(Attached {
+                volume: used.volume().to_owned(),
+                device: used.path().display().to_string(),
+                mounted: mounted_at(used.path()),
+            });
+        }
+    }
+    all
+}
+
 /// Returns this host's mounts of one volume of a node.
 pub(crate) fn mounts_of(node: &Node, volume: &str) -> Vec<Mount> {
     let socket = as_it_runs(node).nbd_socket();

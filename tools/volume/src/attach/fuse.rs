@@ -55,6 +55,7 @@ pub(super) fn attach(
     state: &State,
     request: &AttachRequest<'_>,
     leased: Option<&str>,
+    block_bytes: u32,
     deadline: Instant,
 ) -> Result<(), Failure> {
     let (mount, pid) = (state.mount(), state.pid());
@@ -80,7 +81,7 @@ pub(super) fn attach(
         .map_err(|error| failed!("cannot run nbdfuse: {error}"))?;
     // nbdfuse writes its pid file after mounting. Until then only `child` can stop the process.
     await_mount(&mut child, state, deadline)?;
-    let size = request.block_size.to_string();
+    let size = block_bytes.to_string();
     let made = run(
         "losetup",
         &[

@@ -110,6 +110,7 @@ pub(super) fn attach(
     state: &State,
     request: &AttachRequest<'_>,
     leased: Option<&str>,
+    block_bytes: u32,
     deadline: Instant,
 ) -> Result<(), Failure> {
     let device = request.device;
@@ -124,7 +125,7 @@ pub(super) fn attach(
         Some(Err(error)) => Some(error),
         None => None,
     };
-    connect_once(request, leased.unwrap_or(request.volume))?;
+    connect_once(request, leased.unwrap_or(request.volume), block_bytes)?;
     await_usable(device, deadline)?;
     if let Some(error) = lack {
         eprintln!(
@@ -137,9 +138,13 @@ pub(super) fn attach(
 }
 
 /// Connects the device with `nbd-client`.
-fn connect_once(request: &AttachRequest<'_>, export: &str) -> Result<(), Failure> {
+fn connect_once(
+    request: &AttachRequest<'_>,
+    export: &str,
+    block_bytes: u32,
+) -> Result<(), Failure> {
     let device = request.device;
-    let size = request.block_size.to_string();
+    let size = block_bytes.to_string();
     // The kernel waits out a loss of quorum only with a single connection and no time-out.
     let mut args = vec![
         "-unix".as_ref(),

@@ -145,15 +145,34 @@ pub(super) fn take(
     let attachment = Attachment {
         lease,
         socket: absolute(request.socket),
-        block_size: request.block_size,
+        block_size: super::BLOCK_BYTES_DEFAULT,
         follows: terms.follows.clone(),
     };
-    let text = serde_json::to_string(&attachment).map_err(std::io::Error::from);
-    if let Err(error) = text.and_then(|text| state.replace(&state.lease(), &text)) {
+    if let Err(failure) = record(state, &attachment) {
         attachment.release();
-        return Err(cannot("write", &state.lease())(error));
+        return Err(failure);
     }
     Ok(Some(attachment.lease))
+}
+
+fn record(state: &State, attachment: &Attachment) -> Result<(), Failure> {
+    let text = serde_json::to_string(attachment).map_err(std::io::Error::from);
+    text.and_then(|text| state.replace(&state.lease(), &text))
+        .map_err(cannot("write", &state.lease()))
+}
+
+/// Tells the holder the block size, if the device has a lease.
+pub(super) fn record_block_size(state: &State, block_size: u32) -> Result<(), Failure> {
+    let changed = Attachment::of(state).filter(|known| known.block_size != block_size);
+    changed.map_or(Ok(()), |known| {
+        record(
+            state,
+            &Attachment {
+                block_size,
+                ..known
+            },
+        )
+    })
 }
 
 /// Whether the volume is read-only, or `--socket` names a server that has no admin socket beside

@@ -22,11 +22,14 @@ mod existing;
 pub mod flush;
 mod fuse;
 mod growth;
+pub mod helper;
 mod holder;
 mod kernel;
+mod last_users;
 mod lease;
 pub mod leftovers;
 mod lock;
+mod name;
 mod nbd_device;
 mod netlink;
 mod others;
@@ -34,6 +37,7 @@ pub mod point;
 mod probe;
 mod programs;
 mod queue;
+mod sectors;
 mod server;
 mod state;
 
@@ -63,6 +67,7 @@ use detach::remove_device;
 use existing::{check_attached, force_detached_message, lost_server_message};
 use lease::Terms;
 use lock::Lock;
+use sectors::Sectors;
 use state::State;
 
 pub use choice::{device_for, fail, lease_number, reconnects, uses_fuse, why_fuse, works};
@@ -70,10 +75,11 @@ pub use detach::{DetachArgs, detach};
 pub(crate) use devices::mounts_of;
 pub use devices::{
     Attached, attached, devices, fail_waiting, holder_obstacles, in_use, replace_holders,
-    without_lease,
+    with_plain, without_lease,
 };
 pub use growth::{check_growable, follow_resize};
 pub use holder::{HoldArgs, hold};
+pub use last_users::await_last_users;
 pub use probe::reader::read_if_asked;
 
 const BLOCK_BYTES_DEFAULT: u32 = 4096;
@@ -95,8 +101,8 @@ pub struct AttachArgs {
     /// The NBD client to use
     #[arg(long, value_enum, default_value_t = Method::Auto)]
     client: Method,
-    /// Block size of the device; use 512 for a file system that was made on 512-byte sectors
-    /// [default: 4096, or the sector size of a disk that this host has moved from DRBD]
+    /// Block size of the device [default: 4096, or 512 if the contents need that, or the sector size
+    /// of a disk that this host has moved from DRBD]
     #[arg(long, value_name = "BYTES", value_parser = block_size)]
     block_size: Option<u32>,
     /// Attach read-only
@@ -120,8 +126,26 @@ pub struct AttachArgs {
 }
 
 impl AttachArgs {
-    fn block_bytes(&self, former: Option<u32>) -> u32 {
-        self.block_size.or(former).unwrap_or(BLOCK_BYTES_DEFAULT)
+    /// Returns the arguments of `replctl attach --timeout SECS VOLUME DEVICE`.
+    fn plain(volume: &str, device: &Path, timeout: u64) -> Self {
+        Self {
+            volume: volume.to_owned(),
+            device: device.to_owned(),
+            at: None,
+            client: Method::Auto,
+            block_size: None,
+            read_only: false,
+            take_over: false,
+            local: false,
+            socket: None,
+            timeout,
+            check: false,
+        }
+    }
+
+    fn sectors(&self, former_bytes: Option<u32>) -> Sectors {
+        let preferred = Sectors::Preferred(former_bytes.unwrap_or(BLOCK_BYTES_DEFAULT));
+        self.block_size.map_or(preferred, Sectors::Given)
     }
 
     /// Returns the device's full path, and the client that provides it.
@@ -191,7 +215,7 @@ struct AttachRequest<'a> {
     volume: &'a str,
     socket: &'a Path,
     device: &'a Path,
-    block_size: u32,
+    sectors: Sectors,
     read_only: bool,
 }
 
@@ -218,20 +242,21 @@ pub fn check_free(device: &Path) -> Result<(), Failure> {
 /// Runs `replctl attach`. Retries until the time-out, and cleans up after each failed attempt.
 pub fn attach(config: &Path, node: Option<String>, args: &AttachArgs) -> Result<(), Failure> {
     let (device, method) = args.device_and_method()?;
-    let (socket, terms, former_bytes) = match &args.socket {
-        Some(socket) => (socket.clone(), Terms::new(args, None), None),
+    let (socket, terms, former_bytes, name) = match &args.socket {
+        Some(socket) => (socket.clone(), Terms::new(args, None), None, None),
         None => {
             let (config, node) = load(config, node, &args.volume)?;
             let terms = Terms::new(args, Some((&config, &node)));
             let former_bytes = former_sector_bytes(&node, &args.volume);
-            (as_it_runs(&node).nbd_socket(), terms, former_bytes)
+            let name = name::of(&config, &args.volume).filter(|_| !args.read_only);
+            (as_it_runs(&node).nbd_socket(), terms, former_bytes, name)
         }
     };
     let request = AttachRequest {
         volume: &args.volume,
         socket: &socket,
         device: &device,
-        block_size: args.block_bytes(former_bytes),
+        sectors: args.sectors(former_bytes),
         read_only: args.read_only,
     };
     let state = State::of(&device);
@@ -298,6 +323,7 @@ pub fn attach(config: &Path, node: Option<String>, args: &AttachArgs) -> Result<
             let Err(failure) = create_device(&state, &request, method, &terms, &mut deadline)
             else {
                 rollback.commit();
+                name.inspect(|name| name::give(name, &device));
                 if !state.lease().exists() {
                     warn_of_other_clients(&request, clients);
                 }
@@ -340,9 +366,12 @@ fn create_device(
     leftovers::mark(state, request.socket)?;
     let lease = lease::take(state, request, terms, deadline)?;
     let export = lease.as_ref().map(|lease| lease.export.as_str());
+    // The lease keeps other writers from changing the contents.
+    let block_bytes = Sectors::bytes(request, *deadline)?;
+    lease::record_block_size(state, block_bytes)?;
     match method {
-        Method::Kernel => kernel::attach(state, request, export, *deadline)?,
-        _ => fuse::attach(state, request, export, *deadline)?,
+        Method::Kernel => kernel::attach(state, request, export, block_bytes, *deadline)?,
+        _ => fuse::attach(state, request, export, block_bytes, *deadline)?,
     }
     state.record_time()
 }

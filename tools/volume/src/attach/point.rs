@@ -127,7 +127,7 @@ impl<'a> Target<'a> {
             volume: &args.volume,
             socket: &home.socket(),
             device: self.device(),
-            block_size: args.block_bytes(former_sector_bytes(self.node, &args.volume)),
+            sectors: args.sectors(former_sector_bytes(self.node, &args.volume)),
             read_only: args.read_only,
         };
         state.set(Mark::Point)?;
@@ -136,9 +136,10 @@ impl<'a> Target<'a> {
         home.start(server_args)?;
         // The server is ready, so even `--timeout 0` gets one whole attempt.
         let deadline = Instant::now() + self.timeout().max(Duration::from_secs(10));
+        let block_bytes = super::Sectors::bytes(&request, deadline)?;
         match self.method {
-            Method::Kernel => kernel::attach(state, &request, None, deadline),
-            _ => fuse::attach(state, &request, None, deadline),
+            Method::Kernel => kernel::attach(state, &request, None, block_bytes, deadline),
+            _ => fuse::attach(state, &request, None, block_bytes, deadline),
         }
     }
 }

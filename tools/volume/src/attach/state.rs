@@ -144,6 +144,16 @@ impl State {
         Some((volume.to_owned(), socket.into()))
     }
 
+    /// Returns the socket of the device's `repld`, also after a forced detach.
+    pub(super) fn socket(&self) -> Option<PathBuf> {
+        let former = || {
+            let what = bounded::text(self.dir.join(FORMER_FILE)).ok()?;
+            what.lines().nth(1).map(PathBuf::from)
+        };
+        let present = self.volume_and_socket().map(|(_, socket)| socket);
+        present.or_else(former)
+    }
+
     /// Returns the recorded volume, if the device belongs to the `repld` at `socket`.
     pub(super) fn volume_at(&self, socket: &Path) -> Option<String> {
         let (volume, server) = self.volume_and_socket()?;
@@ -180,6 +190,11 @@ impl State {
     /// Returns the text of [`Self::record_command`], if a failover command uses the device.
     pub(super) fn command(&self) -> Option<String> {
         bounded::text(self.dir.join("command")).ok()
+    }
+
+    /// Records how the mount helper has mounted the device.
+    pub(super) fn record_mount(&self, line: &str) -> Result<(), Failure> {
+        self.write(nbd_server::attached::MOUNT_LINE_FILE, line)
     }
 
     /// Returns whether the device has a record, even an incomplete one.

@@ -111,7 +111,7 @@ pub(super) fn request<'a>(volume: &'a str, socket: &'a Path) -> AttachRequest<'a
         volume,
         socket,
         device: Path::new("/no-such-directory/device"),
-        block_size: 4096,
+        sectors: Sectors::Given(4096),
         read_only: false,
     }
 }

@@ -53,6 +53,7 @@ pub(super) fn choose_service(
                 job.config,
                 &options(network),
                 crate::protect::installed::Installed::find(&[])?,
+                &[],
                 true,
             )?,
             Moves::new(),

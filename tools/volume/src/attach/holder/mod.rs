@@ -21,7 +21,7 @@ mod keeper;
 pub(super) mod process;
 mod relay;
 mod servers;
-mod shutdown;
+pub(super) mod shutdown;
 
 use std::io::{self, ErrorKind, Write};
 use std::os::fd::{AsFd, BorrowedFd};

@@ -11,7 +11,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use nbd_server::admin::client::Client;
-use nbd_server::admin::lease::KnownRecord;
+use nbd_server::admin::lease::{self, KnownRecord};
 use nbd_server::admin::{Report, Role};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::nbd::client::ExportDetails;
@@ -29,6 +29,8 @@ use crate::attach::server::admin_socket;
 
 /// How long a server may take for each step of a request.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause between two requests to resume the role.
+const RESUME_PAUSE: Duration = Duration::from_millis(500);
 /// The pause before the config and the certificates are read again.
 const RELOAD_PAUSE: Duration = Duration::from_secs(5);
 
@@ -196,6 +198,7 @@ impl Servers {
             network: self.network.clone(),
             known: self.known.clone(),
             admin: None,
+            resumes_at: Instant::now(),
         };
         spawn("server", move || {
             for job in queue {
@@ -221,6 +224,8 @@ struct Scout {
     known: Known,
     /// The connection for status requests. It is kept, because a new one costs a TLS handshake.
     admin: Option<Client>,
+    /// The earliest time for the next request to resume.
+    resumes_at: Instant,
 }
 
 impl Scout {
@@ -253,11 +258,25 @@ impl Scout {
     fn open(&mut self) -> Opened {
         let export = &self.attachment.lease.export;
         let known = self.known.get();
-        let opened =
-            self.open_export(&known.map_or_else(|| export.clone(), |k| k.added_to(export)))?;
+        let export = known.map_or_else(|| export.clone(), |k| k.added_to(export));
+        let opened = match self.open_export(&export) {
+            Err(error) if !error.is_final() && self.resume() => self.open_export(&export),
+            other => other,
+        }?;
         // A record of this term must be known before the kernel writes in it.
         self.look();
         Ok(opened)
+    }
+
+    /// Asks this host's `repld` to become Primary again (protocol W10). Returns whether it has.
+    fn resume(&mut self) -> bool {
+        let is_due = self.server == Server::Local && Instant::now() >= self.resumes_at;
+        let Some(mut client) = is_due.then(|| self.connect()).flatten() else {
+            return false;
+        };
+        let result = lease::resume(&mut client, TIMEOUT);
+        self.resumes_at = Instant::now() + RESUME_PAUSE;
+        result.is_ok()
     }
 
     fn open_export(&self, export: &str) -> Opened {

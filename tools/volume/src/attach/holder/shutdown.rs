@@ -19,7 +19,7 @@ use crate::attach::nbd_device::attribute;
 
 /// How long I/O must have waited. A failover or a restart that is under way can end in this time,
 /// and the file system is then unmounted cleanly.
-const PATIENCE: Duration = Duration::from_secs(20);
+pub(in crate::attach) const PATIENCE: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Sends [`Event::BlocksShutdown`] once that is so. `is_connected` is the holder's current state.
@@ -45,13 +45,13 @@ pub(super) fn watch(
 }
 
 /// Measures how long a device has had no connection, or has completed none of its requests.
-struct Stall {
+pub(in crate::attach) struct Stall {
     since: Instant,
     completed: u64,
 }
 
 impl Stall {
-    fn new(now: Instant) -> Self {
+    pub(in crate::attach) fn new(now: Instant) -> Self {
         Self {
             since: now,
             completed: 0,
@@ -59,7 +59,12 @@ impl Stall {
     }
 
     /// `stat` is the text of that file in sysfs.
-    fn length(&mut self, is_connected: bool, stat: &str, now: Instant) -> Duration {
+    pub(in crate::attach) fn length(
+        &mut self,
+        is_connected: bool,
+        stat: &str,
+        now: Instant,
+    ) -> Duration {
         const IN_FLIGHT: usize = 8;
         const COMPLETED: [usize; 3] = [0, 4, 11];
         let field = |at| stat.split_whitespace().nth(at)?.parse::<u64>().ok();
