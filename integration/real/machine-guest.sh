@@ -25,10 +25,10 @@ mount -t proc proc /proc
 mountpoint -q /dev || mount -t devtmpfs dev /dev
 mount /dev/ubda /mnt
 cd /mnt
-mkdir lib work root disk
-ln -s /usr/lib/uml/modules lib/modules
+mkdir -p lib work root disk
+ln -sfn /usr/lib/uml/modules lib/modules
 modprobe -d /mnt -a overlay ipv6 nbd
-cp -a "$SHARE/../changes" .
+[ -d changes ] || cp -a "$SHARE/../changes" .
 mount -t overlay -o "lowerdir=$SHARE/../../debian/,upperdir=changes,workdir=work" overlay root
 cd root
 mount --bind -o X-mount.mkdir ../disk var/lib/replicator
@@ -49,7 +49,7 @@ END
 for unit in getty.target timers.target e2scrub_reap.service; do ln -sf /dev/null "etc/systemd/system/$unit"; done
 cp "$0" usr/local/sbin/machine-guest
 printf '[Service]\nExecStart=/usr/local/sbin/machine-guest jobs\nWorkingDirectory=/root\n' > etc/systemd/system/jobs.service
-ln -s ../jobs.service etc/systemd/system/multi-user.target.wants/
+ln -sfn ../jobs.service etc/systemd/system/multi-user.target.wants/
 
 pivot_root . .
 umount -l .

@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154
 # Lets a host of machines.sh run as a User-mode Linux guest, on the same switch as the others. It
-# then has the kernel's NBD client, and its own memory. Such a host boots only once, and
-# watch_addresses does not see it. Sourced by machines.sh.
+# then has the kernel's NBD client, and its own memory. watch_addresses does not see
+# it. Sourced by machines.sh.
 
 has_own_kernel() { [ -d "$T/$1/share" ]; }
 
@@ -19,7 +19,7 @@ give_own_kernel() {
 # boot_guest NAME: replaces this subshell with the guest.
 boot_guest() {
     [ ! -e "$T/$1/emulated" ] || boot_emulator "$1"
-    ln -s "$1/guest.log" "$T/$1-kernel.log"
+    ln -sf "$1/guest.log" "$T/$1-kernel.log"
     # One processor runs the whole host, so it needs priority to meet its time-outs.
     in_group "$1" nsenter -t "$(< "$T/switch")" -n nice -n -10 bash -c '. "$0/lib.sh"; . "$0/guest.sh"; T=$1; boot "${@:2}"; wait' \
         "$here" "$T/$1" a 1G "$here/machine-guest.sh" "ubda=$T/$1/root.disk" "NUMBER=${number_of[$1]}" selinux=0 \

@@ -66,10 +66,10 @@ run pbx-a "modprobe nbd && udevadm settle && nbdkit -U /run/other.sock memory 16
 for client in "$share"/clients/*; do
     use_client "${client##*/}"
     rm -f /etc/nbdtab
-    page pbx-a readme-2 1 5
+    page pbx-a readme-3 1 5
     stays_quiet
     mends "systemctl restart repld@pbx" "nbd-client nbd0"
-    page pbx-a readme-2 6
+    page pbx-a readme-3 6
 
     must replctl promote
     block guide-1 > /etc/nbdtab

@@ -3,10 +3,11 @@
 use std::path::Path;
 
 /// The shipped units whose restart affects neither the disk nor calls.
-const HARMLESS: [&str; 5] = [
+const HARMLESS: [&str; 6] = [
     "replicator-guard@",
     "replicator-hide@",
     "replicator-pacemaker@",
+    "replicator-unmount",
     "replicator-verify@",
     "replicator-web@",
 ];

@@ -91,7 +91,7 @@ image() {
 image 1024
 run pbx-b "qemu-img convert -O qcow2 $loop /tmp/old.qcow2 && losetup -d $loop"
 run pbx-b "qemu-img convert -n -O raw /tmp/old.qcow2 'nbd+unix:///data?socket=/run/replicator/pbx/nbd.sock'"
-run pbx-b "$(block move-1 3 | sed 's/attach/attach --block-size 512/')"
+page pbx-b move-1 3
 [ "$(sums pbx-b)" = "$before" ] || fail "the file system of the first image has other contents"
 run pbx-b "umount /srv/pbx && replctl detach /dev/nbd0"
 say "a qcow2 image with blocks of 1 KiB was copied in with qemu-img, and attached with sectors of 512 bytes"

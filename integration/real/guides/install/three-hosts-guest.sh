@@ -14,16 +14,16 @@ for n in pbx-a pbx-b pbx-c; do
 done
 allow_slow_disks pbx-a pbx-b pbx-c
 
-page pbx-a readme-2 1 2
+page pbx-a readme-3 1 2
 # The hosts share the guest's udev, for which they cannot wait.
 udevadm settle
-page pbx-a readme-2 3 5
+page pbx-a readme-3 3 5
 run pbx-a "echo greeting > /srv/pbx/prompt"
-page pbx-a readme-2 6 '$'
-page pbx-c readme-2 1 3
-page pbx-c readme-2 5
+page pbx-a readme-3 6 '$'
+page pbx-c readme-3 1 3
+page pbx-c readme-3 5
 run pbx-c "grep -qx greeting /srv/pbx/prompt"
-page pbx-c readme-2 6 '$'
+page pbx-c readme-3 6 '$'
 say "the README's disk has moved from pbx-a to pbx-c"
 
 # Serve on pbx-b, which is killed later.
