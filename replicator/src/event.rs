@@ -42,6 +42,8 @@ pub enum Event<'a, B> {
     },
     /// A writer's connection has ended. Its writes that have no place in the log are dropped.
     WriterEnded(WriterId),
+    /// Like [`Self::WriterEnded`], but the client has said that it will not return (W9).
+    WriterLeft(WriterId),
     /// Ends a write lease. Succeeds once the end is committed, also if the lease was over already.
     ReleaseLease {
         /// The id that the reply will carry.

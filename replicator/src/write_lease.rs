@@ -138,6 +138,9 @@ pub enum TakeRefusal {
     /// A plain client is the volume's writer (W4). Only the driver knows such clients.
     #[error("another client writes to the volume: stop it, or use --take-over")]
     Written,
+    /// The connection to adopt has ended, or may not write (W11). Only the driver knows it.
+    #[error("the connection has ended, is read-only, or shares its volume with other writers")]
+    NoClient,
     /// All lease numbers are used up.
     #[error("the resource has used up its write lease numbers")]
     Exhausted,

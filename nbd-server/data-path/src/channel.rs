@@ -26,7 +26,7 @@ pub use self::client_id::{ClientId, PlainClients, ProcessId, Program, Source};
 pub use self::damage::DamageFlags;
 pub use self::error::{AdminError, ExitCode, UnknownExitCode};
 pub use self::messages::{
-    AnswerReceiver, AnswerSender, Command, Granted, Stream, ToControl, ToData, UndoParams,
+    AnswerReceiver, AnswerSender, Command, Granted, Stream, Taking, ToControl, ToData, UndoParams,
 };
 use self::meters::Meters;
 pub use self::snapshot::{IoEngine, Queues, Snapshot, Trouble, Usage};

@@ -447,6 +447,7 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
         | Request::AddVolume { timeout_ms, .. }
         | Request::Adjust { timeout_ms, .. }
         | Request::TakeLease { timeout_ms, .. }
+        | Request::AdoptClient { timeout_ms, .. }
         | Request::ReleaseLease { timeout_ms, .. }
         | Request::RepairBlock { timeout_ms, .. }
         | Request::ZeroLostBlock { timeout_ms, .. }

@@ -95,7 +95,30 @@ pub fn take(
         take_over,
         timeout_ms: millis(timeout),
     };
-    match call(admin, &request, timeout)? {
+    granted(admin, &request, timeout)
+}
+
+/// Takes the write lease for the plain connection whose end in `repld` has this inode (protocol W11).
+/// A repeated request returns the same lease.
+///
+/// # Errors
+/// See [`LeaseError`]. The code is [`Usage`](super::ExitCode::Usage) if no later attempt can succeed.
+pub fn adopt(
+    admin: &mut Client,
+    volume: &str,
+    socket_inode: u64,
+    timeout: Duration,
+) -> Result<Lease, LeaseError> {
+    let request = Request::AdoptClient {
+        volume: volume.to_owned(),
+        socket_inode,
+        timeout_ms: millis(timeout),
+    };
+    granted(admin, &request, timeout)
+}
+
+fn granted(admin: &mut Client, request: &Request, timeout: Duration) -> Result<Lease, LeaseError> {
+    match call(admin, request, timeout)? {
         Response::Lease(lease) => Ok(lease),
         _ => Err(ClientError::Closed.into()),
     }

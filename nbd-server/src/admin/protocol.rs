@@ -299,6 +299,15 @@ pub enum Request {
         /// How long to try, in milliseconds.
         timeout_ms: u64,
     },
+    /// Like [`Request::TakeLease`], for a plain connection that stays open (W11).
+    AdoptClient {
+        /// The name of the volume.
+        volume: String,
+        /// The end of the connection in `repld`.
+        socket_inode: u64,
+        /// How long to try, in milliseconds.
+        timeout_ms: u64,
+    },
     /// Ends a write lease; answers when that is committed.
     ReleaseLease {
         /// The export name that claims the lease.
@@ -399,6 +408,7 @@ impl Request {
             | Self::SetFindings { .. }
             | Self::Service { .. }
             | Self::Resume { .. }
+            | Self::AdoptClient { .. }
             | Self::AwaitRestart => return None,
             Self::PromoteToMount { .. } => "promote (mount)".to_owned(),
             Self::TakeLease {

@@ -17,7 +17,7 @@ const TICK: Duration = Duration::from_secs(5);
 /// Creates the file at the start, after a change of the volumes, and when a replaced store is
 /// accepted.
 pub(super) async fn run(cx: Rc<Context>) {
-    let Some(flag) = flag_file(&cx.config().file) else {
+    let Some(flag) = flag_file(&cx.config().file, "stores-changed") else {
         return;
     };
     let (mut changed, mut announced) = (cx.changes.subscribe(), None);
@@ -36,9 +36,9 @@ pub(super) async fn run(cx: Rc<Context>) {
     }
 }
 
-/// Returns `None` for a config that no unit reads.
-fn flag_file(config: &Path) -> Option<PathBuf> {
+/// Returns the file for which a path unit waits, or `None` for a config that no unit reads.
+pub(super) fn flag_file(config: &Path, name: &str) -> Option<PathBuf> {
     let has_units = config.parent() == Path::new(DEFAULT_FILE).parent();
     let instance = config.file_stem().filter(|_| has_units)?.display();
-    Some(format!("/run/replicator/{instance}.stores-changed").into())
+    Some(format!("/run/replicator/{instance}.{name}").into())
 }

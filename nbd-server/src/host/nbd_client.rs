@@ -11,7 +11,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
@@ -22,11 +22,14 @@ use crate::host::send_queues::SocketId;
 /// The only PID namespace whose pids equal those in `/sys/block`. Its number is fixed.
 const FIRST_PID_NAMESPACE: &str = "pid:[4026531836]";
 
+/// The file from which `nbd-client` takes the settings of a device.
+const TABLE_FILE: &str = "/etc/nbdtab";
+
 /// One use of a `/dev/nbdN`, from its start until it is disconnected and closed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Setup {
+pub struct Setup {
     /// The device's name, such as `nbd0`.
-    pub(crate) name: String,
+    pub name: String,
     pid: i32,
     /// The inode of the attribute `pid`, which the kernel creates anew for each use. It tells two
     /// uses apart even if the pid is reused.
@@ -35,13 +38,24 @@ pub(crate) struct Setup {
 
 impl Setup {
     /// Returns the current use of the device with this directory in `/sys`.
-    pub(crate) fn of(block: &Path) -> Option<Self> {
+    #[must_use]
+    pub fn of(block: &Path) -> Option<Self> {
         let file = fs::File::open(block.join("pid")).ok()?;
         Some(Self {
             name: block.file_name()?.to_str()?.to_owned(),
             inode: file.metadata().ok()?.ino(),
             pid: io::read_to_string(file).ok()?.trim().parse().ok()?,
         })
+    }
+
+    /// Whether the device is still in this use.
+    #[must_use]
+    pub fn lasts(&self) -> bool {
+        Self::of(&self.block()).as_ref() == Some(self)
+    }
+
+    fn block(&self) -> PathBuf {
+        Path::new("/sys/block").join(&self.name)
     }
 
     fn all() -> Vec<Self> {
@@ -108,6 +122,18 @@ impl Client {
             .find(|setup| self.has_started(setup, sockets))
     }
 
+    /// Whether the client has asked for nothing that a holder would defeat: the device is writable,
+    /// and has one connection and no time-out.
+    pub(crate) fn suits_holder(&self, setup: &Setup) -> bool {
+        let block = setup.block();
+        // The kernel makes one queue for each connection, but does not show the time-out.
+        let connections = fs::read_dir(block.join("mq")).map_or(0, Iterator::count);
+        let table = lossy::read(TABLE_FILE).unwrap_or_default();
+        connections == 1
+            && lossy::read(block.join("ro")).is_ok_and(|ro| ro.trim() == "0")
+            && !has_timeout(&self.arguments, &table, &setup.name)
+    }
+
     fn has_started(&self, setup: &Setup, sockets_of: impl Fn(i32) -> BTreeSet<SocketId>) -> bool {
         // Two clients can inherit the same socket, but only a child also has the one to this server.
         let is_child =
@@ -137,6 +163,28 @@ impl Peer {
         let image = |pid| read(pid, "cmdline").zip(bounded::read(format!("/proc/{pid}/auxv")).ok());
         only_twin(owner, &clients, image)
     }
+}
+
+/// Whether the command line sets a request time-out, or the line of the device `name` in `table`.
+fn has_timeout(arguments: &[String], table: &str, name: &str) -> bool {
+    // `nbd-client` takes one dash or two, each prefix of an option, and `-t5`.
+    let is_option = |word: &str| {
+        let option = word.trim_start_matches('-');
+        let letters = option.split(|c: char| !c.is_ascii_lowercase()).next();
+        word.starts_with('-') && letters.is_some_and(|l| !l.is_empty() && "timeout".starts_with(l))
+    };
+    let is_setting = |word: &str| word.starts_with("timeout=");
+    let names_server = arguments.iter().filter(|w| !w.starts_with('-')).count() > 1;
+    let is_own = |line: &&str| {
+        let device = line.split_whitespace().next();
+        !names_server && device.map(|device| device.trim_start_matches("/dev/")) == Some(name)
+    };
+    let options = table.lines().filter(is_own);
+    let options = options.filter_map(|line| line.split('#').next()?.split_whitespace().nth(3));
+    options.flat_map(|all| all.split(',')).any(is_setting)
+        || arguments
+            .iter()
+            .any(|word| is_option(word) || is_setting(word))
 }
 
 /// Returns the pids of all processes.
@@ -258,6 +306,31 @@ mod tests {
             let found = client.has_started(&setup(pid, inode), |_| set(other));
             assert_eq!(found, is_owned, "{pid}, {inode}, {own:?}, {other:?}");
         }
+    }
+
+    #[test]
+    fn a_time_out_is_found_in_each_spelling_and_only_in_the_device_s_own_line() {
+        let table =
+            "# nbd0 s db timeout=5\nnbd0 s db unix # timeout=5\nnbd1\ts db unix,timeout=5\n";
+        let found = |line: &str, name| {
+            has_timeout(
+                &Vec::from_iter(line.split(' ').map(str::to_owned)),
+                table,
+                name,
+            )
+        };
+        for option in [
+            "-t 5",
+            "-t5",
+            "-timeout 5",
+            "--timeout=5",
+            "-time 5",
+            "timeout=5",
+        ] {
+            assert!(found(&format!("-unix s nbd0 {option}"), "nbd0"), "{option}");
+        }
+        assert!(found("nbd1", "nbd1") && found("-p /dev/nbd1", "nbd1"));
+        assert!(!found("nbd0", "nbd0") && !found("-unix s -N t nbd1 -tlshostname h", "nbd1"));
     }
 
     #[test]

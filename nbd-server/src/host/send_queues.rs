@@ -9,7 +9,7 @@ use crate::host::lossy;
 
 /// The inode of a socket. Unlike a descriptor, it does not keep the socket open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct SocketId(pub(super) u64);
+pub(crate) struct SocketId(pub(crate) u64);
 
 impl SocketId {
     pub(crate) fn of(socket: impl AsFd) -> Option<Self> {

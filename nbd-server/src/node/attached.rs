@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use self::plain::Start;
+pub use self::plain::{Candidate, candidates};
 use crate::admin::advice::Action;
 use crate::admin::facts::Seen;
 use crate::admin::facts::needs::Client;
@@ -27,6 +28,7 @@ use crate::admin::{Advice, Finding, Status, faults, repairs};
 use crate::config::{Config, Node};
 pub use crate::host::clock::now_ms;
 use crate::host::mount_table::Mount;
+pub use crate::host::nbd_client::Setup;
 use crate::host::path_watch::PathWatch;
 use crate::host::shell::quoted;
 use crate::host::{lossy, nbd_client};
@@ -41,6 +43,9 @@ pub const SINCE_FILE: &str = "since";
 
 /// The file that a record has while a holder reconnects the device.
 pub const HOLDER_FILE: &str = "holder";
+
+/// The file that the record of an adopted device of `nbd-client` has.
+pub const ADOPTED_FILE: &str = "adopted";
 
 /// The file that a record has once the holder has failed the device for good.
 pub const FAILED_FILE: &str = "failed";
@@ -86,14 +91,15 @@ pub struct UsedDevice {
     helper_line: Option<String>,
     /// Whether something is mounted or built on the device. Only [`watched_devices`] lists others.
     is_used: bool,
-    /// `None` for a device of `replctl attach`.
+    /// How to connect the device again.
+    start: Start,
+    /// `None` for a device of `replctl attach`, and for an adopted one.
     plain: Option<Plain>,
 }
 
 /// The state of a device of plain `nbd-client`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Plain {
-    start: Start,
     /// Whether this process has the other end of the device's connection.
     is_connected: bool,
 }
@@ -202,6 +208,7 @@ struct Recorded {
     /// The device's directory in `/sys`.
     block: PathBuf,
     origin: Origin,
+    start: Start,
 }
 
 /// The record of the program that has connected a device.
@@ -216,8 +223,14 @@ impl Recorded {
         let mut all = Vec::from_iter(records(root).filter_map(|dir| Self::read(root, &dir, node)));
         for (record, block) in plain::current(root, node) {
             // `replctl attach` also runs `nbd-client`, for a device without a holder.
-            if all.iter().all(|device| device.block != block) {
+            if let Some(device) = all.iter_mut().find(|device| device.block == block) {
+                if matches!(&device.origin, Origin::Attach(dir) if dir.join(ADOPTED_FILE).exists())
+                {
+                    device.start = record.start;
+                }
+            } else {
                 all.push(Self {
+                    start: record.start.clone(),
                     path: Path::new("/dev").join(&record.setup.name),
                     volume: record.volume.clone(),
                     block,
@@ -252,6 +265,7 @@ impl Recorded {
             volume: volume.to_owned(),
             block,
             origin: Origin::Attach(record.to_owned()),
+            start: Start::Attach,
         })
     }
 }
@@ -317,17 +331,10 @@ impl UsedDevice {
                     None,
                 )
             }
-            Origin::Plain(plain::Record { start, socket, .. }) => {
+            Origin::Plain(plain::Record { socket, .. }) => {
                 let own = nbd_client::sockets_of("self");
                 let is_connected = own.map_or(true, |own| own.contains(&socket));
-                (
-                    None,
-                    Holder::Absent,
-                    Some(Plain {
-                        start,
-                        is_connected,
-                    }),
-                )
+                (None, Holder::Absent, Some(Plain { is_connected }))
             }
         };
         Some(Self {
@@ -341,6 +348,7 @@ impl UsedDevice {
             mount_commands,
             helper_line,
             is_used,
+            start: device.start,
             plain,
         })
     }
@@ -436,13 +444,13 @@ impl UsedDevice {
         let attach = |replctl| format!("{replctl} attach{} {volume} {device}", self.options);
         let mut remove = unmount(self.mounts.iter());
         remove.push(format!("replctl detach {device}"));
-        let connect = match self.plain.as_ref().map(|plain| &plain.start) {
-            Some(Start::Unit(unit)) => {
+        let connect = match &self.start {
+            Start::Unit(unit) => {
                 remove.push(format!("systemctl stop {unit}"));
                 format!("systemctl start {unit}")
             }
-            Some(Start::Command(line)) => line.clone(),
-            Some(Start::Attach) | None => attach(replctl_on(config, node)),
+            Start::Command(line) => line.clone(),
+            Start::Attach => attach(replctl_on(config, node)),
         };
         let mut prepare =
             Vec::from_iter(self.mounts.first().map(|p| format!("mkdir -p {}", show(p))));

@@ -205,6 +205,10 @@ impl<M: Memory> Replica<M> {
             Event::ServiceSetUp(is_set_up) => self.lifecycle.is_service_set_up = is_set_up,
             Event::DiskStall(stall) => self.lifecycle.stall = stall,
             Event::WriterEnded(writer) => self.clients.close_writer(self.env.now(), writer),
+            Event::WriterLeft(writer) => {
+                let (clients, mut cx) = self.lend_clients();
+                clients.release_by_writer(&mut cx, writer);
+            }
             Event::ReleaseLease {
                 id,
                 claim,

@@ -44,6 +44,19 @@ impl From<Stream> for OwnedFd {
     }
 }
 
+/// The terms on which a write lease is requested.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Taking {
+    /// Only if no other host or client uses the volume.
+    IfFree,
+    /// Even from a host that still uses the volume, or from a plain writer.
+    Over,
+    /// For a rewind, which disconnects all other clients of the volume.
+    ForRewind,
+    /// For the plain connection whose socket has this inode (W11).
+    Adopting(u64),
+}
+
 /// A message from the control thread to the data thread.
 #[derive(Debug)]
 pub enum ToData {
@@ -129,10 +142,8 @@ pub enum ToData {
     TakeLease {
         /// The volume.
         volume: VolumeId,
-        /// Whether to end the lease of a host that still uses it, and a plain writer.
-        take_over: bool,
-        /// Whether the lease is for a rewind, which disconnects all other clients of the volume.
-        for_rewind: bool,
+        /// The terms.
+        taking: Taking,
         /// The early start that the caller belongs to.
         start: Option<EarlyStart>,
         /// When to stop waiting for the commit.

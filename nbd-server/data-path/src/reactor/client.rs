@@ -193,6 +193,15 @@ impl Client {
         }
     }
 
+    /// Makes a plain connection the writer of a write lease (W11).
+    pub(super) fn adopt(&mut self, writer: WriterId) {
+        (self.writer, self.access) = (Some(writer), Access::Exempt);
+    }
+
+    pub(super) fn socket_inode(&self) -> Option<u64> {
+        self.link.socket_inode()
+    }
+
     pub(super) fn since(&self) -> Time {
         self.since
     }

@@ -507,7 +507,11 @@ impl<C: Core> Server<C> {
                 reason
             };
             tracing::info!("an NBD client of volume {volume} disconnected: {reason}");
-            self.writers.end(client.writer());
+            if client.over() == Some(&CloseReason::Disconnected) {
+                self.writers.leave(client.writer());
+            } else {
+                self.writers.end(client.writer());
+            }
             if let Access::Barred(id) = client.access() {
                 self.last_barred[usize::from(client.volume().0)] = Some((id, self.engine.now));
             }

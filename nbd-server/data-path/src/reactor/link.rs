@@ -212,6 +212,10 @@ impl Link {
         has_ended(self.fd.as_fd())
     }
 
+    pub(super) fn socket_inode(&self) -> Option<u64> {
+        Some(nix::sys::stat::fstat(&*self.fd).ok()?.st_ino)
+    }
+
     /// Sends TCP keepalive probes after each idle second. A host that has given the connection up
     /// answers with a reset. A silent host has as much time as before, by `TCP_USER_TIMEOUT`.
     pub(super) fn probe(&self) {

@@ -1,4 +1,5 @@
-//! Records the device of a plain `nbd-client` on this host, so that its failure can be reported.
+//! Records the device of a plain `nbd-client` on this host, so that its failure can be reported, and
+//! starts `replicator-adopt@.service`, which gives it a holder.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use crate::channel::Stream;
 use crate::control::common::Context;
 use crate::control::runtime::{self, Socket};
+use crate::control::store_changes::flag_file;
 use crate::host::nbd_client::{Client, Peer};
 use crate::host::send_queues::SocketId;
 use crate::nbd::ExportIndex;
@@ -30,7 +32,10 @@ pub(super) async fn follow(cx: &Rc<Context>, socket: &Socket, ExportIndex(index)
     };
     let search = cx.worker.run(move || Client::find(peer));
     match tokio::time::timeout(SEARCH_LIMIT, search).await {
-        Ok(Ok(Some(client))) => runtime::spawn(record(Rc::clone(cx), client, volume, own)),
+        Ok(Ok(Some(client))) => {
+            let is_on_socket = matches!(peer, Peer::Unix { .. });
+            runtime::spawn(record(Rc::clone(cx), client, volume, own, is_on_socket));
+        }
         Ok(Ok(None)) => {}
         _ => tracing::warn!(
             "cannot examine a client of {volume}, so status will not report its device"
@@ -55,20 +60,25 @@ fn ends_of(socket: &Socket) -> Option<(Peer, SocketId)> {
     })
 }
 
-async fn record(cx: Rc<Context>, client: Client, volume: String, socket: SocketId) {
+async fn record(
+    cx: Rc<Context>,
+    client: Client,
+    volume: String,
+    socket: SocketId,
+    is_on_socket: bool,
+) {
     for pause_ms in PAUSES_MS {
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         let (node, client, volume) = (cx.node(), client.clone(), volume.clone());
+        let flag = flag_file(&cx.config().file, "client-connected");
         let look = move || {
             let setup = client.device()?;
-            Some(plain::write(
-                "/".as_ref(),
-                &node,
-                &client,
-                setup,
-                volume,
-                socket,
-            ))
+            let suits_holder = is_on_socket && client.suits_holder(&setup);
+            let ends = (socket, suits_holder);
+            let written = plain::write("/".as_ref(), &node, &client, setup, volume, ends);
+            // The directory may be missing on a host without the units.
+            let _ = flag.filter(|_| suits_holder).map(std::fs::File::create);
+            Some(written)
         };
         match cx.worker.run(look).await {
             Ok(None) => {}

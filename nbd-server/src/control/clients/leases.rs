@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use super::Clients;
 use crate::admin::lease::{KnownRecord, Lease};
 use crate::admin::{AdminError, ExitCode, WriteLeaseStatus};
-use crate::channel::{Command, DataHandle, EarlyStart, Opening, Snapshot, Stream, ToData};
+use crate::channel::{Command, DataHandle, EarlyStart, Opening, Snapshot, Stream, Taking, ToData};
 use crate::control::common::deadlines::{deadline_in, time_until};
 use crate::control::common::{ANSWER_TIMEOUT, await_data_thread};
 use crate::host::clock::now as boottime;
@@ -124,7 +124,7 @@ impl Clients {
     /// Returns `None` if the resource's feature level has no write leases.
     pub(crate) async fn take_lease(
         &self,
-        (name, take_over): (&str, bool),
+        (name, taking): (&str, Taking),
         caller: Option<&Stream>,
         timeout_ms: u64,
     ) -> Result<Option<Lease>, AdminError> {
@@ -135,24 +135,22 @@ impl Clients {
         }
         self.serving(start).map_err(|why| self.not_serving(why))?;
         let (volume, name) = self.writable_volume(name)?;
-        self.grant((volume, &name), (take_over, false), start, timeout_ms)
-            .await
+        self.grant((volume, &name), taking, start, timeout_ms).await
     }
 
     /// Asks the data thread for a lease, and waits until that is committed.
     pub(super) async fn grant(
         &self,
         (volume, name): (VolumeId, &str),
-        (take_over, for_rewind): (bool, bool),
+        taking: Taking,
         start: Option<EarlyStart>,
         timeout_ms: u64,
     ) -> Result<Option<Lease>, AdminError> {
         let deadline = deadline_in(timeout_ms);
         let ((decision, decided), (committed, answer)) = (oneshot::channel(), oneshot::channel());
         self.cx.data.send(ToData::TakeLease {
-            for_rewind,
             volume,
-            take_over,
+            taking,
             start,
             deadline,
             decision,
@@ -161,6 +159,12 @@ impl Clients {
         let granted = match await_data_thread(decided, ANSWER_TIMEOUT).await? {
             Ok(granted) => granted,
             Err(TakeRefusal::Level) => return Ok(None),
+            Err(refusal @ TakeRefusal::NoClient) => {
+                return Err(AdminError::new(
+                    ExitCode::Usage,
+                    format!("{name}: {refusal}"),
+                ));
+            }
             Err(TakeRefusal::Written) => {
                 let writer = self.writer_of(&self.cx.snapshot(), volume);
                 let text = format!(

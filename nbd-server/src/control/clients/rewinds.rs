@@ -38,9 +38,13 @@ impl Clients {
             let text = format!("another rewind of {name} has run meanwhile");
             return Err(AdminError::new(ExitCode::InUse, text));
         }
-        let (take_over, for_rewind) = (true, true);
-        self.grant((volume, name), (take_over, for_rewind), None, timeout_ms)
-            .await
+        self.grant(
+            (volume, name),
+            crate::channel::Taking::ForRewind,
+            None,
+            timeout_ms,
+        )
+        .await
     }
 
     /// Returns the names of the volumes that refuse clients without a claim.

@@ -125,6 +125,7 @@ impl Commands {
             | Request::SetFindings { .. }
             | Request::Service { .. }
             | Request::TakeLease { .. }
+            | Request::AdoptClient { .. }
             | Request::ReleaseLease { .. }
             | Request::RepairBlock { .. }
             | Request::ZeroLostBlock { .. }

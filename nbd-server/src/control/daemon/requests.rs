@@ -15,7 +15,7 @@ use crate::admin::partner::Partner;
 use crate::admin::protocol::{Request, Response};
 use crate::admin::service::{ServiceRequest, ServiceView};
 use crate::admin::{AdminError, ExitCode, Report};
-use crate::channel::Stream;
+use crate::channel::{Stream, Taking};
 use crate::config::{Config, Node};
 use crate::control::ListenError;
 use crate::control::adjust::{Order, Parts, Reload};
@@ -231,9 +231,25 @@ impl Daemon {
                 take_over,
                 timeout_ms,
             } => {
+                let taking = if take_over {
+                    Taking::Over
+                } else {
+                    Taking::IfFree
+                };
                 let lease = self
                     .clients
-                    .take_lease((&volume, take_over), caller, timeout_ms);
+                    .take_lease((&volume, taking), caller, timeout_ms);
+                Ok(lease.await?.map_or(Response::NoLeases {}, Response::Lease))
+            }
+            Request::AdoptClient {
+                volume,
+                socket_inode,
+                timeout_ms,
+            } => {
+                let taking = Taking::Adopting(socket_inode);
+                let lease = self
+                    .clients
+                    .take_lease((&volume, taking), caller, timeout_ms);
                 Ok(lease.await?.map_or(Response::NoLeases {}, Response::Lease))
             }
             Request::Mark { name, timeout_ms } => {

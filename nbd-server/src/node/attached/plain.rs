@@ -25,6 +25,34 @@ pub(super) struct Record {
     /// The end of the connection in `repld`.
     pub(super) socket: SocketId,
     pub(super) start: Start,
+    /// Whether a holder may adopt the device.
+    #[serde(default)]
+    suits_holder: bool,
+}
+
+/// A device of `nbd-client` that a holder may adopt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Candidate {
+    /// The device.
+    pub setup: Setup,
+    /// The name of its volume.
+    pub volume: String,
+    /// The end of its connection in `repld`.
+    pub socket_inode: u64,
+}
+
+/// Returns the node's devices that suit a holder, whether or not they have one.
+#[must_use]
+pub fn candidates(node: &Node) -> Vec<Candidate> {
+    let records = current("/".as_ref(), node).into_iter();
+    let candidate = |(record, _): (Record, _)| {
+        record.suits_holder.then_some(Candidate {
+            setup: record.setup,
+            volume: record.volume,
+            socket_inode: record.socket.0,
+        })
+    };
+    records.filter_map(candidate).collect()
 }
 
 /// The way to connect a device again.
@@ -68,7 +96,7 @@ pub(crate) fn write(
     client: &Client,
     setup: Setup,
     volume: String,
-    socket: SocketId,
+    (socket, suits_holder): (SocketId, bool),
 ) -> io::Result<()> {
     let file = directory(root, node).join(&setup.name);
     let record = Record {
@@ -82,6 +110,7 @@ pub(crate) fn write(
         setup,
         volume,
         socket,
+        suits_holder,
     };
     atomic_file::write(&file, &serde_json::to_string(&record)?, 0o644, true)
 }

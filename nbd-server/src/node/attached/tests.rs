@@ -37,7 +37,15 @@ impl Host {
         client.groups = "0::/nbd@nbd0.service".into();
         let setup = Setup::of(&root.join("sys/block/nbd0")).unwrap();
         let id = SocketId::of(&socket).unwrap();
-        plain::write(root, &host.1.nodes[0], &client, setup, "db".into(), id).unwrap();
+        plain::write(
+            root,
+            &host.1.nodes[0],
+            &client,
+            setup,
+            "db".into(),
+            (id, false),
+        )
+        .unwrap();
         (host, socket)
     }
 

@@ -1,4 +1,4 @@
-//! Write leases (W1 to W9): who may take one, whose claim is served, and when a lease ends.
+//! Write leases (W1 to W11): who may take one, whose claim is served, and when a lease ends.
 //!
 //! Every change first goes into a pending copy of the table. No write is admitted while there is
 //! one, so its record precedes all writes that depend on the change. In an early phase the copy
@@ -238,6 +238,29 @@ impl Leases {
         {
             self.end(env, disk, volume, "its owner released it");
         }
+    }
+
+    /// Ends the lease that `writer` serves, unless a rewind has it (W9).
+    pub(super) fn release_by_writer<M: Memory>(
+        &mut self,
+        env: &mut Env<M>,
+        disk: &Disk<M>,
+        writer: WriterId,
+    ) {
+        let mut slots = (0..).map(VolumeId).zip(self.usage);
+        if let Some((volume, _)) = slots.find(|(_, usage)| usage.writer == Some(writer))
+            && !self.is_rewinding(disk, volume)
+        {
+            self.end(env, disk, volume, "its device was disconnected");
+        }
+    }
+
+    /// The claim of the volume's lease, committed or not.
+    pub(super) fn claim_of<M: Memory>(&self, disk: &Disk<M>, volume: VolumeId) -> Option<Claim> {
+        let lease = self.newest(disk).get(volume);
+        lease
+            .is_live()
+            .then(|| lease.claim(disk.superblock().history))
     }
 
     /// Whether the running early phase has granted `claim`.

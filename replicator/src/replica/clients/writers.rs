@@ -43,6 +43,54 @@ impl<B: Buffer> Clients<B> {
         result
     }
 
+    /// Implements `Replica::adopt_writer`.
+    pub(crate) fn adopt_writer<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        service: Service,
+        (operator, deadline): (AdminId, Time),
+        volume: VolumeId,
+        adopted: Option<WriterId>,
+    ) -> Result<(Claim, WriterId), TakeRefusal> {
+        if !matches!(service, Service::Primary(_)) {
+            return Err(TakeRefusal::NotServing);
+        }
+        match (self.leases.claim_of(cx.disk, volume), adopted) {
+            (None, None) => {}
+            // The caller has missed the answer to its first request.
+            (Some(claim), Some(writer)) if self.leases.is_open(writer, Some(volume)) => {
+                self.leases.await_commit(cx.disk, operator, deadline);
+                return Ok((claim, writer));
+            }
+            (_, Some(_)) => return Err(TakeRefusal::NoClient),
+            (Some(_), None) => return Err(TakeRefusal::Written),
+        }
+        let claim = self.take_lease(cx, service, (operator, deadline), volume, Taking::IfFree)?;
+        let writer = self.leases.open(cx.env.now(), volume);
+        // These writes must end with the writer, like its later ones (W4).
+        let requests = &mut self.requests;
+        self.parked.retain(|slot| {
+            let write = requests.parked_write(slot);
+            if write.origin == Origin::Plain && write.span.volume == volume {
+                write.origin = Origin::Writer(writer);
+            }
+            true
+        });
+        Ok((claim, writer))
+    }
+
+    /// Closes a writer whose client will not return, and ends its lease (W9).
+    pub(crate) fn release_by_writer<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        writer: WriterId,
+    ) {
+        if cx.role.is_established() && !cx.role.is_demoting() {
+            self.leases.release_by_writer(cx.env, cx.disk, writer);
+        }
+        self.close_writer(cx.env.now(), writer);
+    }
+
     /// Ends the lease of `claim`, and answers `operator` once that is committed.
     pub(crate) fn release_lease<M: Memory<Buffer = B>>(
         &mut self,

@@ -42,15 +42,37 @@ impl<M: Memory> Replica<M> {
         volume: VolumeId,
         taking: Taking,
     ) -> Result<Claim, TakeRefusal> {
+        let service = self.begin_grant(now);
+        let (clients, mut cx) = self.lend_clients();
+        clients.take_lease(&mut cx, service, operator, volume, taking)
+    }
+
+    /// Takes the write lease for a plain connection, which is its writer from now on (W11). All
+    /// parked plain writes of the volume must be that connection's. `adopted` is its writer from an
+    /// earlier call, if any. The reply is as for [`Self::take_write_lease`].
+    ///
+    /// # Errors
+    /// If the volume has another lease, or none can be taken. No reply follows then.
+    pub fn adopt_writer(
+        &mut self,
+        now: Time,
+        operator: (AdminId, Time),
+        volume: VolumeId,
+        adopted: Option<WriterId>,
+    ) -> Result<(Claim, WriterId), TakeRefusal> {
+        let service = self.begin_grant(now);
+        let (clients, mut cx) = self.lend_clients();
+        clients.adopt_writer(&mut cx, service, operator, volume, adopted)
+    }
+
+    fn begin_grant(&mut self, now: Time) -> Service {
         self.env.advance_time(now);
         self.routine.end();
         // Without a majority the record waits, like a write.
-        let service = match self.role().term() {
+        match self.role().term() {
             Some(term) if self.is_serving() => Service::Primary(term.began_at),
             _ => self.service(),
-        };
-        let (clients, mut cx) = self.lend_clients();
-        clients.take_lease(&mut cx, service, operator, volume, taking)
+        }
     }
 
     pub(super) fn release_lease(&mut self, id: AdminId, claim: Claim, deadline: Time) {

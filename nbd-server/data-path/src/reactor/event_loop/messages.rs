@@ -121,15 +121,13 @@ impl<C: Core> Server<C> {
             ToData::AbandonWriter(opening) => self.writers.abandon(opening),
             ToData::TakeLease {
                 volume,
-                take_over,
-                for_rewind,
+                taking,
                 start,
                 deadline,
                 decision,
                 committed,
             } => {
-                let granted =
-                    self.take_lease(volume, (take_over, for_rewind), start, deadline, committed);
+                let granted = self.take_lease(volume, taking, start, deadline, committed);
                 let _ = decision.send(granted);
             }
             ToData::ServiceDeclared(promotes) => {

@@ -10,7 +10,8 @@ use replicator::write_lease::{
 };
 
 use super::*;
-use crate::channel::{AnswerSender, EarlyStart, Granted, Opening, may_serve};
+use crate::channel::{AnswerSender, EarlyStart, Granted, Opening, Taking, may_serve};
+use crate::reactor::access::Decision;
 
 /// The writers that have no connection on this thread.
 #[derive(Debug)]
@@ -18,7 +19,15 @@ pub(super) struct Writers {
     /// By volume slot, the writer whose connection is still negotiating.
     opened: [Option<(Opening, WriterId)>; VOLUMES_MAX],
     /// The writers whose connections have ended. The core accepts that news only within a turn.
-    ended: Vec<WriterId>,
+    ended: Vec<(WriterId, Ending)>,
+}
+
+/// How a writer's connection has ended.
+#[derive(Clone, Copy, Debug)]
+enum Ending {
+    Lost,
+    /// The client has sent NBD_CMD_DISC.
+    Left,
 }
 
 impl Writers {
@@ -31,7 +40,12 @@ impl Writers {
 
     /// Notes that a writer's connection has ended.
     pub(super) fn end(&mut self, writer: Option<WriterId>) {
-        self.ended.extend(writer);
+        self.ended.extend(writer.zip(Some(Ending::Lost)));
+    }
+
+    /// Notes that a writer's client has disconnected for good.
+    pub(super) fn leave(&mut self, writer: Option<WriterId>) {
+        self.ended.extend(writer.zip(Some(Ending::Left)));
     }
 
     /// Ends an opened writer, unless its connection has arrived.
@@ -43,7 +57,8 @@ impl Writers {
     /// Ends all writers that are still negotiating.
     pub(super) fn end_opened(&mut self) {
         let opened = self.opened.iter_mut().filter_map(Option::take);
-        self.ended.extend(opened.map(|(_, writer)| writer));
+        self.ended
+            .extend(opened.map(|(_, writer)| (writer, Ending::Lost)));
     }
 
     /// Whether the core has yet to learn of a writer's end.
@@ -100,7 +115,7 @@ impl<C: Core> Server<C> {
     pub(super) fn take_lease(
         &mut self,
         volume: VolumeId,
-        (take_over, for_rewind): (bool, bool),
+        taking: Taking,
         start: Option<EarlyStart>,
         deadline: Time,
         committed: AnswerSender,
@@ -114,6 +129,10 @@ impl<C: Core> Server<C> {
         if self.stop.is_some() || !may_serve(&view, start) {
             return Err(TakeRefusal::NotServing);
         }
+        if let Taking::Adopting(socket_inode) = taking {
+            return self.adopt(volume, socket_inode, deadline, committed);
+        }
+        let (take_over, for_rewind) = (taking != Taking::IfFree, taking == Taking::ForRewind);
         if is_written && !take_over {
             return Err(TakeRefusal::Written);
         }
@@ -136,10 +155,51 @@ impl<C: Core> Server<C> {
         })
     }
 
+    /// Applies W11 to the connection with this socket.
+    fn adopt(
+        &mut self,
+        volume: VolumeId,
+        socket_inode: u64,
+        deadline: Time,
+        committed: AnswerSender,
+    ) -> Result<Granted, TakeRefusal> {
+        let is_meant = |c: &Client| {
+            c.volume() == volume && c.is_open() && c.socket_inode() == Some(socket_inode)
+        };
+        let key = self.clients.find(is_meant).ok_or(TakeRefusal::NoClient)?;
+        let found = self.clients.get(key).map(|c| (c.access(), c.writer()));
+        let (access, adopted) = found.ok_or(TakeRefusal::NoClient)?;
+        match access {
+            Access::Exempt if adopted.is_some() => {}
+            Access::Writer(_) if self.plain_writers(volume).count() == 1 => {}
+            Access::Writer(_) => return Err(TakeRefusal::Written),
+            Access::Reader(id) if self.decide(volume, &id) == Decision::Begin => {
+                self.end_plain_writer(volume, Some(key));
+            }
+            Access::Reader(_) => return Err(TakeRefusal::Written),
+            Access::Exempt | Access::Barred(_) => return Err(TakeRefusal::NoClient),
+        }
+        let replica = self.engine.core.replica().ok_or(TakeRefusal::Level)?;
+        let id = self.commands.open(committed);
+        let granted = replica.adopt_writer(self.engine.now, (id, deadline), volume, adopted);
+        let (claim, writer) = granted.inspect_err(|_| self.commands.cancel(id))?;
+        if let Some(client) = self.clients.get_mut(key) {
+            client.adopt(writer);
+        }
+        self.has_news = true;
+        Ok(Granted {
+            claim,
+            early_since: None,
+        })
+    }
+
     /// Tells the core about the writers whose connections have ended.
     pub(super) fn close_ended_writers(&mut self) {
-        while let Some(writer) = self.writers.ended.pop() {
-            self.engine.deliver(CoreEvent::WriterEnded(writer));
+        while let Some((writer, ending)) = self.writers.ended.pop() {
+            self.engine.deliver(match ending {
+                Ending::Lost => CoreEvent::WriterEnded(writer),
+                Ending::Left => CoreEvent::WriterLeft(writer),
+            });
         }
     }
 

@@ -481,3 +481,63 @@ fn an_applied_lease_is_in_the_superblock() {
     assert_eq!(stored.volume_of(claim), Some(VOLUME));
     assert_eq!(node.check(claim), Ok(()));
 }
+
+impl Node {
+    fn adopt(&mut self, adopted: Option<WriterId>) -> Result<(Claim, WriterId), TakeRefusal> {
+        let service = self.service;
+        self.with(|clients, cx| clients.adopt_writer(cx, service, OPERATOR, VOLUME, adopted))
+    }
+
+    /// A Primary that has adopted a connection, whose plain write of block 1 waits.
+    fn adopted() -> (Self, Claim, WriterId) {
+        let mut node = Self::at_level(WRITE_LEASE_LEVEL);
+        node.is_held = true;
+        node.write(None, 1);
+        let (claim, writer) = node.adopt(None).unwrap();
+        (node, claim, writer)
+    }
+}
+
+#[test]
+fn an_adopted_connection_keeps_its_writes_behind_the_lease_even_if_it_is_adopted_again() {
+    let (mut node, claim, writer) = Node::adopted();
+    assert_eq!(node.adopt(Some(writer)), Ok((claim, writer)));
+    assert!(node.write(Some(writer), 2));
+    node.is_held = false;
+    node.turn();
+    let expected = [Record::Lease(1, Active), Record::Write(1), Record::Write(2)];
+    assert_eq!((node.records(), node.successes()), (expected.into(), 0));
+    node.commit();
+    assert_eq!((node.check(claim), node.successes()), (Ok(()), 2));
+    assert_eq!(node.events(), []);
+}
+
+#[test]
+fn the_waiting_plain_writes_of_an_adopted_connection_end_with_it() {
+    let (mut node, claim, writer) = Node::adopted();
+    node.commit();
+    node.open(claim);
+    let expected = [WriterEvent::Close(writer), WriterEvent::Dropped(ReqId(1))];
+    assert_eq!(node.events(), expected);
+    assert_eq!(node.adopt(Some(writer)), Err(TakeRefusal::NoClient));
+}
+
+#[test]
+fn an_adoption_ends_no_lease() {
+    for (mut node, claim) in [Node::attached(), Node::attached_elsewhere()] {
+        node.pass(1000 * SECOND_NS);
+        assert_eq!(node.adopt(None), Err(TakeRefusal::Written));
+        assert_eq!(node.check(claim), Ok(()));
+    }
+}
+
+#[test]
+fn only_the_present_writer_ends_the_lease_by_leaving() {
+    let (mut node, claim) = Node::attached();
+    let writers = [node.open(claim), node.open(claim)];
+    for (writer, expected) in writers.into_iter().zip([Ok(()), Err(ClaimRefusal::Ended)]) {
+        node.with(|clients, cx| clients.release_by_writer(cx, writer));
+        node.commit();
+        assert_eq!(node.check(claim), expected);
+    }
+}
