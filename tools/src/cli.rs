@@ -263,6 +263,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             node,
             repl_service::audit::leaks_under_pacemaker,
         ),
+        Verb::AdoptDevices => attach::adopt_devices(config, node),
         Verb::HideStores => repl_volume::hiding::follow(config, node),
         Verb::ServePoint(args) => repl_volume::undo::attach::serve(config, node, &args),
         Verb::Backup(args) => repl_protect::backup::run(config, node, &args, &confirm),

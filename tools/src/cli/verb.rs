@@ -597,6 +597,9 @@ pub(super) enum Verb {
     /// The holder of a device, which attach starts
     #[command(hide = true)]
     Hold(HoldArgs),
+    /// The adoption of nbd-client's devices, which replicator-adopt@.service starts
+    #[command(hide = true)]
+    AdoptDevices,
     /// The update of udev's rules, which replicator-hide@.service starts
     #[command(hide = true)]
     HideStores,

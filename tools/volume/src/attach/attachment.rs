@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use nbd_server::admin::lease::Lease;
+use nbd_server::attached::Setup;
 use nbd_server::bounded;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +25,10 @@ pub(super) struct Attachment {
     pub(super) block_size: u32,
     /// Where to find the other hosts, if the device may follow the Primary to them.
     pub(super) follows: Option<Origin>,
+    /// The use of the device that `nbd-client` has begun, if it was adopted. It stands in for the
+    /// identifier, which such a device lacks.
+    #[serde(default)]
+    pub(super) adopted: Option<Setup>,
 }
 
 impl Attachment {

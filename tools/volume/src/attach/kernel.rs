@@ -37,6 +37,14 @@ pub(super) fn resend_soon(device: &Path, soon: bool) -> io::Result<()> {
     fs::write(attribute(device, "queue/io_timeout"), ms.to_string())
 }
 
+/// Reverses [`resend_soon`], unless the device's next user has chosen its own time.
+pub(super) fn restore_resend_time(device: &Path) {
+    let ms = nbd_server::bounded::text(attribute(device, "queue/io_timeout"));
+    if ms.is_ok_and(|ms| ms.trim().parse() == Ok(IO_TIMEOUT_MS)) {
+        let _ = resend_soon(device, false);
+    }
+}
+
 /// Explains why the kernel has refused to connect a device.
 pub(super) fn refusal(device: &Path, error: &io::Error) -> String {
     match (error.kind(), opener(device)) {

@@ -21,7 +21,7 @@ use super::{AttachArgs, AttachRequest, nbd_device, server};
 
 /// The least time that `repld` gets to commit a new lease, and the most that it gets for a release.
 /// A lease that is not released ceases to bar other hosts a few seconds later.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A lost owner keeps other hosts out for this many times `lease_ms` (protocol W2).
 const ABSENCE_LEASES: u64 = 3;
@@ -76,13 +76,17 @@ impl Attachment {
     }
 
     /// Returns the identifier for the kernel. It names the history, the volume and the lease.
-    pub(super) fn identifier(&self) -> String {
-        format!("{}{}", nbd_device::IDENTIFIER_PREFIX, self.lease.export)
+    pub(super) fn identifier(&self) -> Option<String> {
+        let text = format!("{}{}", nbd_device::IDENTIFIER_PREFIX, self.lease.export);
+        self.adopted.is_none().then_some(text)
     }
 
-    /// Whether a holder has connected the device with this lease.
+    /// Whether the device is still the one that has this lease.
     pub(super) fn is_behind(&self, device: &Path) -> bool {
-        nbd_device::identifier(device) == Some(self.identifier())
+        match &self.adopted {
+            Some(setup) => setup.lasts(),
+            None => nbd_device::identifier(device) == self.identifier(),
+        }
     }
 
     /// Releases the lease. Does not wait long for a frozen or unreachable server.
@@ -147,6 +151,7 @@ pub(super) fn take(
         socket: absolute(request.socket),
         block_size: super::BLOCK_BYTES_DEFAULT,
         follows: terms.follows.clone(),
+        adopted: None,
     };
     if let Err(failure) = record(state, &attachment) {
         attachment.release();
@@ -155,7 +160,7 @@ pub(super) fn take(
     Ok(Some(attachment.lease))
 }
 
-fn record(state: &State, attachment: &Attachment) -> Result<(), Failure> {
+pub(super) fn record(state: &State, attachment: &Attachment) -> Result<(), Failure> {
     let text = serde_json::to_string(attachment).map_err(std::io::Error::from);
     text.and_then(|text| state.replace(&state.lease(), &text))
         .map_err(cannot("write", &state.lease()))
@@ -246,7 +251,7 @@ mod tests {
     fn the_identifier_names_the_whole_lease_and_the_volume_is_its_start() {
         let attachment = leased(Path::new("nbd.sock"));
         assert_eq!(attachment.volume(), "db");
-        assert_eq!(attachment.identifier(), "replicator:db@history@3");
+        assert_eq!(attachment.identifier().unwrap(), "replicator:db@history@3");
         assert!(!attachment.is_behind(Path::new("no-such-device")));
     }
 

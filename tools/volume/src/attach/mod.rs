@@ -6,12 +6,14 @@
 //! server has stopped.
 //!
 //! A writable device has its volume's write lease ([`lease`]). A kernel device with a lease also
-//! has a [`holder`], which reconnects it when its server has been lost.
+//! has a [`holder`], which reconnects it when its server has been lost. A device of the stock
+//! `nbd-client` gets both by [`adoption`].
 //!
 //! Each attached device has a record under `/run` ([`state`]), so `detach` needs neither the config
 //! nor the server. The resource agent `ocf:replicator:nbd` consists of these two verbs and
 //! `attach --check`.
 
+mod adoption;
 pub mod agent;
 mod attachment;
 mod block;
@@ -70,6 +72,7 @@ use lock::Lock;
 use sectors::Sectors;
 use state::State;
 
+pub use adoption::adopt_devices;
 pub use choice::{device_for, fail, lease_number, reconnects, uses_fuse, why_fuse, works};
 pub use detach::{DetachArgs, detach};
 pub(crate) use devices::mounts_of;

@@ -41,6 +41,11 @@ pub(super) fn test_reads(path: &Path, bytes: u64) -> Answer {
     answer_of(start_reads(path, bytes), TIMEOUT)
 }
 
+/// Whether a device that has no connection fails its reads. Otherwise they wait.
+pub(super) fn fails_at_once(path: &Path, bytes: u64) -> bool {
+    answer_of(start_reads(path, bytes), TIMEOUT / 4) == Answer::Errors
+}
+
 /// Probes a device that was just disconnected. It answers at once, so only the readers can be slow.
 pub(super) fn test_disconnected(path: &Path, bytes: u64) -> Answer {
     let reads = start_reads(path, bytes);

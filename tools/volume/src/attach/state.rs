@@ -42,6 +42,8 @@ pub(super) enum Mark {
     Point,
     /// The agent `ocf:replicator:nbd` manages the device.
     Agent,
+    /// `nbd-client` has connected the device.
+    Adopted,
 }
 
 impl Mark {
@@ -53,6 +55,7 @@ impl Mark {
             Self::Detaching => "detaching",
             Self::Point => "point",
             Self::Agent => "agent",
+            Self::Adopted => nbd_server::attached::ADOPTED_FILE,
         }
     }
 }

@@ -122,6 +122,7 @@ pub(super) fn leased(socket: &Path) -> attachment::Attachment {
         socket: socket.to_owned(),
         block_size: 4096,
         follows: None,
+        adopted: None,
     }
 }
 

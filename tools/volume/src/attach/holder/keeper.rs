@@ -51,6 +51,8 @@ pub(super) struct Sight {
     pub(super) early: Option<EarlyStatus>,
     /// The size of the volume.
     pub(super) bytes: Option<u64>,
+    /// Whether the server has a connection with the device's write lease.
+    pub(super) has_connection: bool,
 }
 
 /// The holder's next step after an answer.
@@ -72,6 +74,8 @@ pub(super) enum Wire {
     New,
     /// An earlier holder made the connection, and this one cannot watch it.
     Unknown,
+    /// `nbd-client` made the connection. Only the server's status shows that it lasts.
+    Adopted,
     Connected,
     Lost,
 }
@@ -121,7 +125,7 @@ impl Keeper {
     fn searches(&self, now: Instant) -> bool {
         match self.wire {
             _ if self.is_provisional() => false,
-            Wire::New => false,
+            Wire::New | Wire::Adopted => false,
             Wire::Unknown | Wire::Lost => true,
             Wire::Connected => now >= self.served_at + SUSPECT_AFTER,
         }
@@ -135,7 +139,7 @@ impl Keeper {
         Some(match self.wire {
             Wire::New => Job::Open,
             Wire::Unknown | Wire::Lost if !self.is_provisional() => Job::Open,
-            Wire::Connected if self.is_outgrown => Job::Open,
+            Wire::Connected | Wire::Adopted if self.is_outgrown => Job::Open,
             _ => Job::Status,
         })
     }
@@ -154,6 +158,10 @@ impl Keeper {
     pub(super) fn seen(&mut self, server: &Server, sight: Option<Sight>, now: Instant) -> Step {
         if let Some(since_ms) = self.early_since_ms {
             return self.follow_early(since_ms, sight);
+        }
+        if self.wire == Wire::Adopted && !sight.is_some_and(|sight| sight.has_connection) {
+            // A false alarm is harmless, because a new connection replaces the old one.
+            (self.wire, self.served_at) = (Wire::Unknown, now);
         }
         let Some(sight) = sight.filter(|sight| sight.serves) else {
             return Step::Nothing;
@@ -213,7 +221,7 @@ impl Keeper {
 
     /// Records that the connection has ended.
     pub(super) fn lost(&mut self, now: Instant) {
-        if self.wire == Wire::Connected {
+        if matches!(self.wire, Wire::Connected | Wire::Adopted) {
             (self.wire, self.served_at) = (Wire::Lost, now);
         }
     }

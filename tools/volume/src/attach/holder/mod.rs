@@ -1,5 +1,5 @@
 //! The holder: one process for each kernel NBD device that has a write lease. It creates the
-//! device, and hands the kernel a new connection whenever the old one ends.
+//! device or adopts it, and hands the kernel a new connection whenever the old one ends.
 //!
 //! A local connection goes from the kernel straight to `repld`, so it outlives the holder. The
 //! device's record has everything that the next holder needs.
@@ -43,7 +43,7 @@ use repl_base::Failure;
 use super::attachment::Attachment;
 use super::netlink::{Geometry, Nbd};
 use super::state::{Mark, State};
-use super::{block, kernel, queue, server};
+use super::{adoption, block, kernel, probe, queue, server};
 use crate::attach::nbd_device;
 use bridge::Bridge;
 use connection::Connection;
@@ -60,6 +60,7 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(10);
 
 const DETACHED: &str = "it was detached";
+const DISCONNECTED: &str = "another program has disconnected it";
 const SHUTTING_DOWN: &str = "the host is shutting down";
 
 /// Keeps a device of replctl attach connected
@@ -155,6 +156,8 @@ impl Holder {
             let transport = Transport::Local(process::inherited_connection()?);
             connection = Some(Connection::new(transport, events.clone())?);
             Wire::Connected
+        } else if attachment.adopted.is_some() {
+            Wire::Adopted
         } else if state.pid().exists() || attachment.is_behind(state.device()) {
             Wire::Unknown
         } else {
@@ -169,7 +172,7 @@ impl Holder {
             events.clone(),
         )?;
         Ok(Self {
-            nbd: nbd_device::netlink(state.device(), Some(attachment.identifier()))?,
+            nbd: nbd_device::netlink(state.device(), attachment.identifier())?,
             keeper: Keeper::new(wire, early, block::bytes(state.device()), Instant::now()),
             servers: Servers::new(&attachment, known, events.clone())?,
             program: process::program()?,
@@ -230,7 +233,15 @@ impl Holder {
             let server = self.keeper.server();
             self.say(&format!("lost its connection to {server}; its I/O waits"));
         }
+        // The kernel takes any order for a device without an identifier, even in its next use.
+        if self.attachment.adopted.is_some() && self.connection.is_none() {
+            self.confirm_device()?;
+        }
         Ok(())
+    }
+
+    fn is_connected(&self) -> bool {
+        self.connection.is_some() || self.keeper.wire() == Wire::Adopted
     }
 
     fn disconnect(&mut self) {
@@ -244,13 +255,14 @@ impl Holder {
         if self.resize.is_some() {
             return Ok(());
         }
-        let waits = self.nbd.set_waiting(true);
-        let is_gone = waits.is_err_and(|error| error.kind() == ErrorKind::InvalidInput);
-        if is_gone || !self.attachment.is_behind(self.device()) {
+        let is_gone = |error: io::Error| error.kind() == ErrorKind::InvalidInput;
+        if !self.attachment.is_behind(self.device())
+            || self.nbd.set_waiting(true).is_err_and(is_gone)
+        {
             let why = if self.state.has(Mark::Detaching) {
                 DETACHED
             } else {
-                "another program has disconnected it"
+                DISCONNECTED
             };
             return Err(Fatal(why.to_owned()));
         }
@@ -271,13 +283,14 @@ impl Holder {
             Event::Seen(server, sight) => {
                 self.servers.answered(&server, now);
                 let step = self.keeper.seen(&server, sight, now);
+                self.publish(|_| ());
                 self.take(step, &server)
             }
             Event::Opened(server, opened) => {
                 self.servers.answered(&server, now);
                 match opened {
                     _ if !self.keeper.wants(&server, now) => Ok(()),
-                    Ok((transport, details)) => self.adopt(server, transport, &details),
+                    Ok((transport, details)) => self.connect(server, transport, &details),
                     Err(error) => {
                         let step = self.keeper.refused(&server, &error, now);
                         self.take(step, &server)?;
@@ -325,7 +338,7 @@ impl Holder {
     }
 
     /// Gives a new connection to the kernel.
-    fn adopt(
+    fn connect(
         &mut self,
         server: Server,
         transport: Transport,
@@ -389,6 +402,9 @@ impl Holder {
             return Err(Fatal("its volume has become read-only".to_owned()));
         }
         self.disconnect();
+        if self.is_disconnected_unseen() {
+            return Err(Fatal(DISCONNECTED.to_owned()));
+        }
         self.confirm_device()?;
         let bytes = details.size_bytes;
         Ok(match &self.resize {
@@ -398,6 +414,14 @@ impl Holder {
             }
             None => self.offer(new.as_fd()),
         })
+    }
+
+    /// Linux 6.8 accepts a connection after `nbd-client -d`, and a `repld` that was away has not
+    /// ended the lease. Such a device fails its reads, where a waiting one does not answer.
+    fn is_disconnected_unseen(&self) -> bool {
+        self.attachment.adopted.is_some()
+            && self.resize.is_none()
+            && probe::fails_at_once(self.device(), block::bytes(self.device()))
     }
 
     /// Gives the kernel a socket in place of the one that has just been ended.
@@ -424,7 +448,7 @@ impl Holder {
     /// Connects the kernel through a bridge, and changes the size. [`Event::Resized`] follows.
     fn begin_resize(&mut self, new: &Connection, bytes: u64) -> Result<(), String> {
         let failed = |error: io::Error| format!("cannot change the size: {error}");
-        let identifier = Some(self.attachment.identifier());
+        let identifier = self.attachment.identifier();
         let nbd = nbd_device::netlink(self.device(), identifier).map_err(failed)?;
         let bridge = Bridge::start().map_err(failed)?;
         bridge.add(new.as_fd()).map_err(failed)?;
@@ -475,10 +499,12 @@ impl Holder {
         }
         // No holder follows this one, and requests that wait would block the shutdown.
         if repl_base::system::systemd::is_shutting_down() {
-            if self.connection.is_none() || *self.keeper.server() != Server::Local {
+            if !self.is_connected() || *self.keeper.server() != Server::Local {
                 return Err(Fatal(SHUTTING_DOWN.to_owned()));
             }
-            let _ = self.nbd.set_waiting(false);
+            if self.attachment.is_behind(self.device()) {
+                let _ = self.nbd.set_waiting(false);
+            }
         }
         process::stop()
     }
@@ -495,6 +521,9 @@ impl Holder {
             self.nbd.disconnect()?;
         }
         self.say(&format!("is disconnected for good: {why}"));
+        if self.attachment.adopted.is_some() {
+            adoption::forget(&self.state);
+        }
         Ok(())
     }
 
@@ -505,7 +534,7 @@ impl Holder {
             Server::Remote(name) => Some(name.clone()),
         };
         let mut report = Report {
-            connected: self.connection.is_some(),
+            connected: self.is_connected(),
             remote: server.is_some(),
             server,
             stays_local: self.attachment.follows.is_none(),

@@ -244,6 +244,7 @@ impl Scout {
                 && status.lease_left_ms > Some(0),
             early: status.early,
             bytes: volume.map(|volume| volume.size),
+            has_connection: lease.is_some_and(|lease| lease.connected == Some(true)),
         })
     }
 

@@ -5,6 +5,7 @@ const SERVES: Option<Sight> = Some(Sight {
     serves: true,
     early: None,
     bytes: Some(8192),
+    has_connection: true,
 });
 
 fn other() -> Server {
@@ -183,4 +184,29 @@ fn only_a_larger_volume_needs_a_new_connection() {
         let sight = SERVES.map(|sight| Sight { bytes, ..sight });
         assert_eq!(keeper.seen(LOCAL, sight, now), Step::Nothing);
     }
+}
+
+#[test]
+fn an_adopted_connection_stays_until_the_server_lacks_it_or_the_volume_grows() {
+    let now = Instant::now();
+    let job_after = |sight| {
+        let mut keeper = Keeper::new(Wire::Adopted, None, 8192, now);
+        keeper.seen(LOCAL, sight, now);
+        assert_eq!(
+            keeper.job(&other(), now).is_some(),
+            keeper.wire() != Wire::Adopted
+        );
+        keeper.job(LOCAL, now + LONG_OUTAGE).unwrap()
+    };
+    let with = |change: fn(&mut Sight)| {
+        SERVES.map(|mut sight| {
+            change(&mut sight);
+            sight
+        })
+    };
+    assert_eq!(job_after(SERVES), Job::Status);
+    assert_eq!(job_after(with(|s| s.serves = false)), Job::Status);
+    assert_eq!(job_after(None), Job::Open);
+    assert_eq!(job_after(with(|s| s.has_connection = false)), Job::Open);
+    assert_eq!(job_after(with(|s| s.bytes = Some(16384))), Job::Open);
 }
