@@ -40,7 +40,7 @@ enter pbx-b "${init[@]}" 2> "$T/second.log" && die "a second secret was made"
 grep -q "pbx-a is already set up.*--secret" "$T/second.log" || die "it does not say which secret is missing"
 again=$(init_for_others < "$T/pbx-a.init.log") || die "it does not print the command for the others"
 for n in pbx-b pbx-c; do enter "$n" bash -c "$again" > "$T/$n.init.log" 2>&1 || die "init on $n"; done
-grep -q "replctl promote" "$T/pbx-a.init.log" || die "it does not say what comes next"
+grep -q "mount -m -t replicator" "$T/pbx-a.init.log" || die "it does not say what comes next"
 enter pbx-b "${init[@]}" 2> "$T/again.log" && die "it was done twice"
 grep -q "already exists" "$T/again.log" || die "what is there is not named"
 enter pbx-b replctl init fax "${init[@]:3}" 2> "$T/fax.log" && die "two resources have one address"

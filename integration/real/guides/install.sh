@@ -17,6 +17,7 @@ three_hosts() {
     blocks three "Three hosts, with the package" install
     blocks readme "A disk" ../../README
     grep -qxFf "$share/block-readme-1" "$share/block-three-1" || die "the README has another init command than the guide"
+    sed -i 's/--undo 1GiB/--undo 64MiB/' "$share/block-three-1"
     # Block 1 is typed on each host, and block 2 on one. Each program in a pipeline or list counts.
     programs_in() { sed -E '/^#/d; s/&&|\|\||[;|]/\n/g' "$share/block-three-$1" | grep -c '[^ ]'; }
     commands=$((${#names[@]} * $(programs_in 1) + $(programs_in 2)))

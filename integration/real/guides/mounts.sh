@@ -14,7 +14,7 @@ debian_packages=(systemd systemd-sysv dbus udev iproute2 procps kmod e2fsprogs r
 # readme N [LINES]: prints that block of the README's section "A disk"
 readme() {
     awk -v n="$1" '/^## / { on = $0 == "## A disk" } on && /^```/ { fences++; next } on && fences == 2 * n - 1' "$root/README.md" |
-        sed -n "${2:-1,\$}{s/32GiB/512MiB/; p}"
+        sed -n "${2:-1,\$}{s/32GiB/512MiB/; s/1GiB/64MiB/; p}"
 }
 is_ok() { status_has pbx-b --all "^pbx is ok"; }
 has_all_hosts() { [ "$(on pbx-b "replctl status --json" | grep -c '"connection": *"Connected"')" = 2 ]; }

@@ -41,6 +41,18 @@ mends() {
     must writes again
     within 10 is_quiet
 }
+has_holder() { systemctl -q is-active replicator-attach@nbd0 && [ "$(cat /sys/block/nbd0/queue/io_timeout)" = 500 ]; }
+is_released() { ! systemctl -q is-active replicator-attach@nbd0 && [ ! -e /run/replicator-attached ] && is pbx-a 'len(s["write_leases"])' 0; }
+# survives FAULT: the mount keeps its cache, and takes writes
+survives() {
+    within 10 has_holder
+    echo "$1" > /srv/pbx/unsynced
+    run pbx-a "$1"
+    must writes again
+    sync && echo 3 > /proc/sys/vm/drop_caches
+    must grep -qxF "$1" /srv/pbx/unsynced
+    must is_quiet
+}
 connect() { run pbx-a "nbd-client $* && udevadm settle && mount -o _netdev /dev/nbd0 /srv/pbx"; }
 disconnect() { run pbx-a "umount /srv/pbx && replctl detach /dev/nbd0"; }
 
@@ -68,14 +80,18 @@ for client in "$share"/clients/*; do
     rm -f /etc/nbdtab
     page pbx-a readme-3 1 5
     stays_quiet
-    mends "systemctl restart repld@pbx" "nbd-client nbd0"
+    survives "systemctl kill -s KILL repld@pbx"
+    mends "nbd-client -d /dev/nbd0" "nbd-client nbd0"
     page pbx-a readme-3 6
 
     must replctl promote
     block guide-1 > /etc/nbdtab
     page pbx-a guide-2
-    mends "replctl demote --force" "systemctl start nbd@nbd0"
+    survives "replctl demote --force && replctl promote"
+    mends "nbd-client -d /dev/nbd0" "systemctl start nbd@nbd0"
     page pbx-a guide-3
+    within 10 is_released
+    must replctl promote
 
     connect -nonetlink -unix $socket -N data -b 4096 /dev/nbd0
     mends "systemctl kill -s KILL repld@pbx" -nonetlink
@@ -85,6 +101,41 @@ for client in "$share"/clients/*; do
 done
 use_client installed
 
+connect -unix $socket -N data -b 4096 /dev/nbd0
+survives "systemctl restart replicator-attach@nbd0"
+survives "replctl restart"
+survives "systemctl restart repld@pbx"
+run pbx-a "umount /srv/pbx && nbd-client -d /dev/nbd0"
+within 10 is_released
+[ "$(cat /sys/block/nbd0/queue/io_timeout)" = 30000 ] || fail "the device keeps the holder's timer"
+say "an adopted device survives each restart, and nbd-client -d releases it"
+
+# The stopped holder misses the end of its device, and the next use of that.
+connect -unix $socket -N data -b 4096 /dev/nbd0
+within 10 has_holder
+must systemctl kill -s STOP replicator-attach@nbd0
+run pbx-a "umount /srv/pbx && nbd-client -d /dev/nbd0"
+within 10 test ! -e /sys/block/nbd0/pid
+connect -unix /run/other.sock -N data -b 4096 /dev/nbd0
+must systemctl kill -s CONT replicator-attach@nbd0
+within 10 is_released
+must writes other
+disconnect
+say "a holder leaves the device's next use alone"
+
+is_judged() { [ "$(cat /sys/block/nbd0/pid)" = "$(grep -Po '"pid":\K\d+' ${socket%/*}/nbd-client/nbd0)" ] && [ ! -e /run/replicator/pbx.client-connected ] && ! systemctl -q is-active replicator-adopt@pbx; }
+for option in "-timeout 30" "-connections 2" -readonly -nonetlink; do
+    run pbx-a "nbd-client -unix $socket -N data -b 4096 $option /dev/nbd0"
+    within 10 test -e /sys/block/nbd0/pid
+    within 10 is_judged
+    is_released || fail "a device with $option was adopted"
+    if [ "$option" = -nonetlink ]; then must nbd-client -nonetlink -d /dev/nbd0; else must nbd-client -d /dev/nbd0; fi
+    within 10 test ! -e /sys/block/nbd0/pid
+done
+say "a device with other options is not adopted"
+
+# The rest is about devices without a holder.
+must systemctl mask --now replicator-adopt@pbx.path
 connect -unix $socket -N data -b 4096 /dev/nbd0
 ! replctl restart || fail "restart has cut off a plain client"
 mends "replctl restart --force" "nbd-client -unix"

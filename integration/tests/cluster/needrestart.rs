@@ -3,7 +3,8 @@
 use std::path::Path;
 
 /// The shipped units whose restart affects neither the disk nor calls.
-const HARMLESS: [&str; 6] = [
+const HARMLESS: [&str; 7] = [
+    "replicator-adopt@",
     "replicator-guard@",
     "replicator-hide@",
     "replicator-pacemaker@",

@@ -7,10 +7,17 @@ sql() { on "$1" "runuser -u postgres -- psql -qAtc '$2'" 2> /dev/null; }
 run pbx-a "cp -a /var/lib/postgresql/. /srv/pbx/ && umount /srv/pbx"
 for n in pbx-a pbx-b; do run $n "sed -i 's,/srv/pbx,/var/lib/postgresql,' /etc/fstab && systemctl daemon-reload"; done
 rows=0 host=pbx-a
+# uses_nbd_client HOST
+uses_nbd_client() { [ "${client:-}" = nbd-client ] && [ "$1" = pbx-a ]; }
+! uses_nbd_client pbx-a || run pbx-a "sed -i /replicator/d /etc/fstab && systemctl daemon-reload && $(readme 3 2)"
 
-# start HOST: the unit pulls the mount in
-start() {
+# serve_on HOST: with the helper, the unit pulls the mount in
+serve_on() {
     host=$1
+    if uses_nbd_client "$host"; then
+        wait_for 30 "pbx-a is promoted" on pbx-a "$(readme 3 1)"
+        run pbx-a "set -e; $(readme 3 3); $(readme 3 5 | sed 's,/srv/pbx,/var/lib/postgresql,')"
+    fi
     wait_for 30 "PostgreSQL starts on $host" on "$host" "systemctl start $unit"
     wait_for 30 "PostgreSQL answers" sql "$host" "select 1"
 }
@@ -21,15 +28,19 @@ acknowledge() {
     [ "$(sql "$host" "insert into rows values ($rows); select count(*) from rows")" = $rows ] || die "row $rows, or an earlier one, is missing"
 }
 recoveries() { for n in pbx-a pbx-b; do on $n "cat /var/log/postgresql/*.log"; done | grep -c "automatic recovery in progress" || :; }
-move() { run "$host" "systemctl stop var-lib-postgresql.mount" && start "$1" && load && acknowledge; }
+move() {
+    run "$host" "systemctl stop var-lib-postgresql.mount"
+    ! uses_nbd_client "$host" || run "$host" "nbd-client -d /dev/nbd0 && replctl demote"
+    serve_on "$1" && load && acknowledge
+}
 
-start pbx-a
+serve_on pbx-a
 run pbx-a "runuser -u postgres -- sh -c 'cd / && pgbench -q -i && psql -c \"create table rows (n int)\"'"
 before=$(recoveries)
 load && acknowledge
 move pbx-b
 reboot_machine pbx-b
-start pbx-a && load && acknowledge
+serve_on pbx-a && load && acknowledge
 run pbx-a "systemctl kill -s KILL repld@pbx"
 acknowledge
 wait_for 40 "the cluster is whole" is_ok
@@ -39,11 +50,11 @@ acknowledge
 reboot_machine pbx-c
 acknowledge
 reboot_guest
-start pbx-a && load && acknowledge
+serve_on pbx-a && load && acknowledge
 [ "$(recoveries)" = "$before" ] || die "PostgreSQL had to recover without a power cut"
 
 say "after a power cut, only an admin takes the volume"
 power_off pbx-a
 refused pbx-b "dependency" "systemctl start $unit"
 run pbx-b "mount /var/lib/postgresql"
-start pbx-b && acknowledge
+serve_on pbx-b && acknowledge

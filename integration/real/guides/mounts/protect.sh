@@ -6,7 +6,7 @@ for n in "${names[@]}"; do
 done
 # has_run HOST: whether the unit runs there, on a mount with all its earlier records
 has_run() { starts=$((${starts:-0} + 1)) && wait_for 20 "the unit runs on $1" on "$1" "systemctl is-active records && [ \$(wc -l < /srv/pbx/records) = $starts ]"; }
-protect="replctl protect --yes --address none --unit records --undo-size none"
+protect="replctl protect --yes --address none --unit records"
 run pbx-a "systemctl enable --now records"
 has_run pbx-a
 
@@ -23,7 +23,7 @@ for client in helper nbd-client; do
     fi
     run pbx-a "$protect"
     has_run pbx-a
-    for n in pbx-b pbx-c; do run $n "replctl protect --yes --undo-size none"; done
+    for n in pbx-b pbx-c; do run $n "replctl protect --yes"; done
     refused pbx-b "auto-failover decides where pbx/data is mounted" "mount /srv/pbx"
     wait_for 40 "the cluster is whole" is_ok
     for n in pbx-b pbx-a; do run pbx-a "replctl move $n" && has_run $n; done
