@@ -202,8 +202,7 @@ If something does not start:
     for line in [
         "  replctl --config /etc/replicator/office.toml create\n",
         "  systemctl enable --now repld@office\n",
-        "  replctl --config /etc/replicator/office.toml attach db /dev/nbd1\n",
-        "  mkdir -p /srv/office/db && mount -o _netdev /dev/nbd1 /srv/office/db\n",
+        "  mount -m -t replicator -o mkfs=ext4 office/db /srv/office/db\n",
     ] {
         assert!(text.contains(line), "{line:?} is not in {text}");
     }
