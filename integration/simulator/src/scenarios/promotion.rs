@@ -511,12 +511,9 @@ fn a_primary_that_gives_up_its_term_waits_out_its_own_lease() {
 
 #[test]
 fn a_crashed_primary_resumes_only_if_no_other_term_has_begun() {
-    for (nodes, witnesses) in [(3, 0), (2, 1)] {
+    for has_witness in [false, true] {
         for has_other_term in [false, true] {
-            let options = Options {
-                witnesses,
-                ..of_nodes(nodes)
-            };
+            let options = if has_witness { pair() } else { of_nodes(3) };
             let mut c = serving(7, options);
             c.must_write(0, 0, 1, 3);
             let after = c.nodes[0].view.epoch;
