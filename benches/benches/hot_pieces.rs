@@ -5,14 +5,15 @@
 
 mod single_node;
 
+use std::hint::black_box;
+
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use nbd_server::nbd::protocol::CommandFlags;
-use nbd_server::nbd::{Cookie, ExportIndex, Limits, Session, wire};
+use data_path::nbd::protocol::CommandFlags;
+use data_path::nbd::{Cookie, ExportIndex, Limits, Session, wire};
 use replicator::journal::batch::{self, Draft, Kind, Place};
 use replicator::store::extents::{Extent, ExtentMap, Source};
 use replicator::types::*;
 use replicator::wire::frame::{self, Frame, FrameHeader};
-use std::hint::black_box;
 
 const RECORDS: usize = 32;
 

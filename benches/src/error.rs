@@ -7,7 +7,6 @@ use tools::cluster::ClusterError;
 
 /// An error that ends a benchmark or skips a system.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum BenchError {
     /// A file operation failed.
     #[error("can not {what} {}: {source}", path.display())]

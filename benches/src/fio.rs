@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use nbd_server::nbd::client::Uri;
+use repl_cluster::nbd_client::Uri;
 use serde::Deserialize;
 use tools::demo::finish;
 

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use nbd_server::nbd::client::Uri;
+use repl_cluster::nbd_client::Uri;
 
 use crate::error::{BenchError, io_error};
 use crate::fio::{Measured, Span, run_to_completion, timeout_of};

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use nbd_server::nbd::client::Uri;
-use nbd_server::tls::secret::Secret;
+use repl_cluster::nbd_client::Uri;
+use repl_cluster::tls::secret::Secret;
 use tools::cluster::{Cluster, Port, Programs, Spec};
 
 use crate::error::{BenchError, io_error};
@@ -642,7 +642,7 @@ fn path_with_sbin() -> String {
 /// # Errors
 /// Fails on a timeout.
 pub fn await_export(running: &Running) -> Result<(), BenchError> {
-    use nbd_server::nbd::client::{Client, Options};
+    use repl_cluster::nbd_client::{Client, Options};
     let mut last = String::new();
     wait_for(&running.interrupted, || {
         match Client::connect_with(&running.uri, &Options::default()) {

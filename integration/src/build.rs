@@ -17,7 +17,6 @@ pub const PROGRAMS_DIR: &str = "REPLICATOR_PROGRAMS";
 
 /// An error from building or locating the programs.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum BuildError {
     /// Cargo did not start.
     #[error("can not run {}: {source}", cargo.display())]

@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use nbd_server::nbd::client::Client;
+use repl_cluster::nbd_client::Client;
 use tools::demo::oracle::{Content, Stamp};
 use tools::demo::workload::Volume;
 

@@ -8,7 +8,6 @@ mod build;
 mod checked_io;
 mod device;
 mod disk;
-#[doc(hidden)]
 pub mod machine;
 mod network;
 pub mod pages;

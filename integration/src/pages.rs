@@ -4,9 +4,8 @@
 mod man;
 mod markdown;
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use clap::Command;
 use clap_complete::Shell;
@@ -20,10 +19,10 @@ const SHELLS: [Shell; 3] = [Shell::Bash, Shell::Zsh, Shell::Fish];
 #[must_use]
 pub fn commands() -> Vec<Command> {
     vec![
-        nbd_server::args::command(),
+        repl_cluster::node::args::command(),
         tools::cli::command(),
         tools::fence::command(),
-        nbd_server::witness::command(),
+        repl_witness::command(),
     ]
 }
 

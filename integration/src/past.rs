@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use nbd_server::nbd::client::{Client, ClientError, ClientRequest, Options, Uri};
 use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
+use repl_cluster::nbd_client::{Client, ClientError, ClientRequest, Options, Uri};
 use serde_json::Value;
 use tempfile::NamedTempFile;
 use tools::cluster::Cluster;
@@ -32,7 +32,6 @@ const POLL: Duration = Duration::from_millis(100);
 
 /// Why a cluster could not be aged.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum AgeError {
     /// A request to the export failed.
     #[error("the volume: {0}")]

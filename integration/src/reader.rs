@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use nbd_server::nbd::client::{Client, ClientError, ClientRequest};
+use repl_cluster::nbd_client::{Client, ClientError, ClientRequest};
 
 /// Reads one block repeatedly, until the connection ends or `over` is set.
 ///

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use nbd_server::nbd::client::{Client, Options, Uri};
+use repl_cluster::nbd_client::{Client, Options, Uri};
 use tempfile::TempDir;
 use tools::cluster::{Cluster, Spec, Status};
 use tools::demo::verify::verify;

@@ -104,6 +104,8 @@ fn the_source_files_named_in_the_docs_exist() {
         "",
         "replicator/src",
         "nbd-server/src",
+        "nbd-server/cluster/src",
+        "nbd-server/witness/src",
         "nbd-server/servers/src",
         "nbd-server/data-path/src",
         "tools/src",

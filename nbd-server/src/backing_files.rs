@@ -5,9 +5,10 @@
 
 use std::sync::Arc;
 
-use nbd_server::config::{Config, Node, NodeRole, Volume, size};
-use nbd_server::reactor::backing_files::{BackingFiles, Finder, Store};
-use nbd_server::{startup, stores};
+use data_path::reactor::backing_files::{BackingFiles, Finder, Store};
+use repl_cluster::config::{Config, Node, NodeRole, Volume, size};
+use repl_cluster::node::stores;
+use repl_cluster::startup;
 use replicator::meta::volumes::{VolumeRecord, Volumes};
 
 use super::Failure;

@@ -10,23 +10,26 @@ use std::process::ExitCode;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use clap::Parser;
-use nbd_server::args::{Args, usage_text};
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::control::{FILES_MIN, Listeners};
-use nbd_server::internal::sandbox::likely_cause;
-use nbd_server::internal::{channel, control_thread, data_thread, host, software};
-use nbd_server::lock::{self, DataDirLock};
-use nbd_server::mounts;
-use nbd_server::reactor::file::{BlockingReader, DirectFile};
-use nbd_server::reactor::pool::Pool;
-use nbd_server::reactor::record::Recorder;
-use nbd_server::reactor::{self, Ground, flusher};
-use nbd_server::restart::{self, Handover, Process};
-use nbd_server::shell::quoted;
-use nbd_server::tls::identity::Identity;
-use nbd_server::{running, startup, stores};
+use data_path::channel;
+use data_path::reactor::file::{BlockingReader, DirectFile};
+use data_path::reactor::pool::Pool;
+use data_path::reactor::record::Recorder;
+use data_path::reactor::{self, Ground, flusher, launch, priority};
+use nbd_server::control;
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use nix::sys::signal::{SigSet, Signal};
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::host;
+use repl_cluster::host::lock::{self, DataDirLock};
+use repl_cluster::host::shell::quoted;
+use repl_cluster::node::args::{Args, usage_text};
+use repl_cluster::node::listen::Listeners;
+use repl_cluster::node::sandbox::inside::likely_cause;
+use repl_cluster::node::software::helper;
+use repl_cluster::node::{mounts, running, stores};
+use repl_cluster::restart::{self, Handover, Process};
+use repl_cluster::startup::{self, FILES_MIN};
+use repl_cluster::tls::identity::Identity;
 use replicator::meta::superblock::META_BYTES;
 use replicator::recover::{RecoverError, Recovered, recover_witness};
 use replicator::store::recognition::Strange;
@@ -60,11 +63,11 @@ impl Failure {
 }
 
 fn main() -> ExitCode {
-    nbd_server::internal::version::set_commit(commit::hash!());
-    if software::run_if_asked() {
+    repl_cluster::node::version::set_commit(commit::hash!());
+    if helper::run_if_asked() {
         return ExitCode::SUCCESS;
     }
-    software::use_helper();
+    helper::use_helper();
     // This must precede the first thread, so that all threads inherit the flag. It needs a
     // capability; a failure is logged below.
     let io_flusher = flusher::become_io_flusher();
@@ -83,15 +86,15 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
         Err(help) => {
-            nbd_server::internal::version::print_help(&help);
+            repl_cluster::node::version::print_help(&help);
             return ExitCode::SUCCESS;
         }
     };
     if is_standby {
         return exit_code(stand_by(&args));
     }
-    if host::priority::is_unit() {
-        host::priority::enable();
+    if priority::is_unit() {
+        priority::enable();
     }
     lock_code();
     // A blocked stderr must not stall the data path, so this writer drops lines instead.
@@ -244,14 +247,14 @@ fn run_node(
     let listeners = Listeners::bind(node).map_err(Failure::failed)?;
 
     let (control_end, data_end) = channel::connect().map_err(Failure::failed)?;
-    let service_run = nbd_server::internal::service_run::path(&node.run_dir);
+    let service_run = repl_cluster::node::service_run::path(&node.run_dir);
     control_end
         .data
         .send(channel::ToData::ServiceRunFile(service_run));
     // A witness votes and keeps no data.
     let data = node.role == NodeRole::Data;
     let undo = config.undo_file(node).map(Into::into);
-    let params = data_thread::Params {
+    let params = launch::Params {
         obsolete_undo: config.obsolete_undo_path(node).filter(|_| data),
         undo,
         journal: data.then(|| node.journal_path()),
@@ -270,17 +273,17 @@ fn run_node(
         let node = &core_config.nodes[me];
         open_core(ground, replica_config, &core_config, node, &advice)
     });
-    let data = data_thread::start_replica(params, standby, open).map_err(Failure::failed)?;
+    let data = launch::start_replica(params, standby, open).map_err(Failure::failed)?;
     // Only now is it certain that `data_dir` belongs to this node.
     node.record_undo();
     let ready = || {
         // This thread confirms the lease to `auto-failover`, and reconnects the peers.
-        host::priority::raise_thread();
+        priority::raise_thread();
         tracing::info!("ready: {name} of resource {}", config.resource);
         // Errors are ignored, because `repld` also runs without systemd.
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     };
-    let result = control_thread::serve(
+    let result = control::serve(
         Some(process),
         Arc::new(config.clone()),
         me,
@@ -289,7 +292,7 @@ fn run_node(
         control_end,
         ready,
     );
-    host::priority::lower_thread();
+    priority::lower_thread();
     // systemd must not notice a restart in place, or it would stop the units that are bound to
     // this.
     if !matches!(result, Ok(Some(_))) {
@@ -346,7 +349,7 @@ fn open_core(
     let sums_path = node.sums_path();
     let recovered = match (&mut journal, &mut sums) {
         (Some(journal), Some(sums)) => {
-            data_thread::recover_data_node(&sums_path, &mut meta, journal, sums, &replica_config)
+            launch::recover_data_node(&sums_path, &mut meta, journal, sums, &replica_config)
         }
         _ => recover_witness(&mut meta, &replica_config),
     };
@@ -376,13 +379,13 @@ fn open_core(
     }
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).map_err(|error| format!("cannot get random numbers: {error}"))?;
-    let supervised = replicator::internal::Event::Supervised {
+    let supervised = replicator::event::Event::Supervised {
         starts_early: config.failover.as_ref().is_some_and(|f| f.early),
         promotes: config.failover.is_some(),
     };
-    let setting = replicator::internal::Event::ContinueAlone(config.continues_alone);
+    let setting = replicator::event::Event::ContinueAlone(config.continues_alone);
     let events = vec![supervised, setting];
-    Ok(data_thread::open_replica(
+    Ok(launch::open_replica(
         replica_config,
         recovered,
         pool,
@@ -424,7 +427,7 @@ fn find_foreign_stores(
 fn lock_code() {
     // Any limit is left to the buffer pool. It could also make later allocations fail.
     if getrlimit(Resource::RLIMIT_MEMLOCK).is_ok_and(|(soft, _)| soft == RLIM_INFINITY) {
-        host::priority::lock_memory();
+        priority::lock_memory();
     }
 }
 

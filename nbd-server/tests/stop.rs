@@ -3,15 +3,14 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use nbd_server::config::Config;
-use nbd_server::control::{Listeners, serve};
-use nbd_server::handle::{self, Queued, ToControl};
+use data_path::channel::{self, Command, ToControl, ToData};
+use nbd_server::control::serve;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use replicator::io::AdminCommand;
+use repl_cluster::config::Config;
+use repl_cluster::node::listen::Listeners;
 
 #[test]
 fn sigterm_stops_the_data_thread_and_removes_the_sockets() {
@@ -23,23 +22,30 @@ fn sigterm_stops_the_data_thread_and_removes_the_sockets() {
     );
     let config = Arc::new(Config::parse(Path::new("pbx.toml"), &text).unwrap());
     let listeners = Listeners::bind(&config.nodes[0]).unwrap();
-    let (control_end, data_end) = handle::connect().unwrap();
-    let (ready, is_ready) = channel();
+    let (control_end, data_end) = channel::connect().unwrap();
+    let (ready, is_ready) = std::sync::mpsc::channel();
     let shared = Arc::clone(&config);
     let control = std::thread::spawn(move || {
-        serve(shared, 0, None, listeners, control_end, move || {
+        serve(None, shared, 0, None, listeners, control_end, move || {
             let _ = ready.send(());
         })
     });
     is_ready.recv_timeout(Duration::from_secs(30)).unwrap();
     kill(Pid::this(), Signal::SIGTERM).unwrap();
-    let (entry, _) = data_end
-        .commands
-        .recv_timeout(Duration::from_secs(30))
-        .unwrap();
-    assert_eq!(entry, Queued::Command(AdminCommand::Drain));
+    let next = || data_end.receiver.recv_timeout(Duration::from_secs(30)).ok();
+    let command = std::iter::from_fn(next).find_map(|message| match message {
+        ToData::Command { command, .. } => Some(command),
+        _ => None,
+    });
+    assert!(
+        matches!(
+            command,
+            Some(Command::Core(replicator::io::AdminCommand::Drain))
+        ),
+        "{command:?}"
+    );
     let ended = ToControl::Ended { failed: None };
-    data_end.control.sender.send(ended).unwrap();
+    data_end.sender.send(ended).unwrap();
     control.join().unwrap().unwrap();
     assert!(!config.nodes[0].admin_socket().exists());
     assert!(!config.nodes[0].nbd_socket().exists());

@@ -567,8 +567,7 @@ impl DropReason {
     pub(crate) const DAMAGED_BATCH: &'static str = "it sent a damaged batch";
     pub(crate) const DAMAGED_BLOCKS: &'static str = "it sent damaged blocks";
 
-    /// Whether the peer's data has failed its checksum. This is no interface of the crate.
-    #[doc(hidden)]
+    /// Whether the peer's data has failed its checksum.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         matches!(

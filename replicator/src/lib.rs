@@ -34,7 +34,7 @@
 //! | [`meta`] | the superblock, the membership, and the journal's label |
 //! | [`recover`] | the recovery of a node's state from its disks |
 //! | [`store`] | the location of each block's newest data, and the block checksums |
-//! | `undo` | the format of the undo file, and reading a volume at an earlier point |
+//! | [`undo`] | the format of the undo file, and reading a volume at an earlier point |
 //! | [`wire`] | the hello and the frames |
 //! | `layout` | the macros that declare the byte layouts of all formats |
 
@@ -46,13 +46,10 @@ mod planted;
 mod layout;
 
 mod checksum;
-mod compat;
 mod config;
-mod disk;
+pub mod disk;
 mod env;
-mod event;
-#[doc(hidden)]
-pub mod internal;
+pub mod event;
 pub mod io;
 pub mod journal;
 pub mod memory;
@@ -64,7 +61,7 @@ pub mod reservation;
 pub mod status;
 pub mod store;
 pub mod types;
-mod undo;
+pub mod undo;
 pub mod view;
 pub mod wire;
 pub mod write_lease;

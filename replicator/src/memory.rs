@@ -38,8 +38,7 @@ pub trait Memory {
     fn alloc(&mut self, purpose: Purpose, blocks: u32) -> Option<Self::Buffer>;
 
     /// Like [`Memory::alloc`], for a buffer of which only the first blocks may be kept for long. The
-    /// rest should be usable for the next such buffer. This method is no interface.
-    #[doc(hidden)]
+    /// rest should be usable for the next such buffer.
     fn alloc_to_shrink(&mut self, purpose: Purpose, blocks: u32) -> Option<Self::Buffer> {
         self.alloc(purpose, blocks)
     }

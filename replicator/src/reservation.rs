@@ -14,7 +14,6 @@ pub const RESERVATION_MS_MAX: u32 = 120_000;
 
 /// The reservation that a node has stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct ReservationView {
     /// The node that asked for it, or `None` if the config file no longer has that node.
     pub holder: Option<NodeId>,

@@ -180,4 +180,4 @@ words! {
 }
 
 // This module needs the macro above.
-pub(crate) mod ailment;
+pub mod ailment;

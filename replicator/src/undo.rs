@@ -12,14 +12,14 @@
 //! | `image` | reads a volume as it was at a point |
 //! | `driver` | the settings, operations and status that the core exchanges with its driver |
 
-pub(crate) mod catalogue;
-pub(crate) mod chunk;
-pub(crate) mod contents;
-pub(crate) mod driver;
-pub(crate) mod files;
-pub(crate) mod geometry;
+pub mod catalogue;
+pub mod chunk;
+pub mod contents;
+pub mod driver;
+pub mod files;
+pub mod geometry;
 pub(crate) mod header;
-pub(crate) mod image;
-pub(crate) mod point;
+pub mod image;
+pub mod point;
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,8 @@
 //! A snapshot of a replica, for status, metrics and tests. Snapshots are made and copied
 //! constantly, so they use no heap memory.
 
-pub(crate) mod contact;
-pub(crate) mod votes;
+pub mod contact;
+pub mod votes;
 
 use std::fmt::{self, Write as _};
 use std::ops::Deref;
@@ -291,7 +291,6 @@ pub struct View {
 
 /// Facts about the node's health, in addition to its [`View`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Diagnosis {
     /// Nodes that count towards the majority, but are missing from this node's config.
     pub unlisted: ArrayVec<Standing, NODES_MAX>,
@@ -301,29 +300,20 @@ pub struct Diagnosis {
     /// ones. A node that did not run that verification knows only its own bit.
     pub damaged_nodes: u8,
     /// The code behind [`View::health_reason`].
-    #[doc(hidden)]
     pub ailment: Option<Ailment>,
     /// The peers that take no part in this node's resource, each with the reason.
-    #[doc(hidden)]
     pub outsiders: ArrayVec<(NodeId, Ailment), NODES_MAX>,
     /// The volumes that the stores need and cannot get.
-    #[doc(hidden)]
     pub lacking_volumes: ArrayVec<Name, VOLUMES_MAX>,
     /// Whether a confirmed stop of the other of two nodes would let this one serve (F2, F3).
-    #[doc(hidden)]
     pub can_succeed_alone: bool,
     /// Whether a promotion would make this node a member again (T8).
-    #[doc(hidden)]
     pub can_return: bool,
-    /// The votes that do not count. This field is no interface.
-    #[doc(hidden)]
+    /// The votes that do not count.
     pub votes: Votes,
-    /// The exemption of the only member. This field is no interface.
-    #[doc(hidden)]
+    /// The exemption of the only member.
     pub last_host: LastHost,
-    /// The nodes of the config file that count. Empty while this node knows no membership. This
-    /// field is no interface.
-    #[doc(hidden)]
+    /// The nodes of the config file that count. Empty while this node knows no membership.
     pub shares: ArrayVec<(NodeId, Share), NODES_MAX>,
 }
 

@@ -34,7 +34,6 @@ pub struct WriterId(pub u64);
 /// The identity of a write lease, which each connection of its owner presents. Its text form is
 /// `HISTORY.NUMBER.TAG`: 32 hex digits, a decimal number and 6 hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-#[non_exhaustive]
 pub struct Claim {
     /// The history in which the lease was granted.
     pub history: HistoryId,
@@ -82,7 +81,6 @@ impl FromStr for Claim {
 
 /// Why a claim is not served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ClaimRefusal {
     /// Final: the lease belongs to another resource, or to another history of this one.
     #[error("the write lease is from another resource, or from before a forced promotion")]
@@ -114,7 +112,6 @@ impl ClaimRefusal {
 
 /// Why a write lease is not granted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum TakeRefusal {
     /// The resource's feature level is below [`WRITE_LEASE_LEVEL`].
     #[error("the resource has no write leases yet: update all nodes, then run replctl upgrade")]
@@ -156,7 +153,6 @@ pub enum TakeRefusal {
 
 /// An order for the driver about a connection with a claim.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum WriterEvent {
     /// Close this connection, and send nothing more on it.
     Close(WriterId),
@@ -166,7 +162,6 @@ pub enum WriterEvent {
 
 /// A volume's write lease, for the status.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct LeaseView {
     /// The claim that the owner presents.
     pub claim: Claim,
@@ -176,8 +171,7 @@ pub struct LeaseView {
     pub is_connected: bool,
     /// Whether the lease belongs to an early start whose writes are not committed yet.
     pub is_provisional: bool,
-    /// Whether the lease belongs to an unfinished rewind. This field is no interface.
-    #[doc(hidden)]
+    /// Whether the lease belongs to an unfinished rewind.
     pub is_rewinding: bool,
     /// The committed epoch record of this node's term, if the term has accepted the claim.
     pub(crate) served_in: Option<RecordId>,

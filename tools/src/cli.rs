@@ -21,10 +21,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
-use nbd_server::admin::ExitCode;
-use nbd_server::admin::client::{Client, report_of};
-use nbd_server::config::{Config, DEFAULT_FILE, Node};
-use nbd_server::internal::admin::Request;
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
 use repl_base::nodes::room::{Need, Survey};
@@ -35,10 +31,14 @@ use repl_base::ui::bar::{Waiting, Watcher};
 use repl_base::ui::explain;
 use repl_base::ui::help::usage_text;
 use repl_base::ui::output::{is_brief, print, set_brief};
+use repl_cluster::admin::ExitCode;
+use repl_cluster::admin::client::{Client, report_of};
+use repl_cluster::admin::protocol::Request;
+use repl_cluster::config::{Config, DEFAULT_FILE, Node};
 use repl_failover as failover;
 use repl_service_check as check;
-use repl_volume::create::Contents;
-use repl_volume::{attach, create};
+use repl_volume::attach;
+use repl_volume::create::{self, Contents};
 
 use crate::verbs::{certs, demo, dump, init, ocf, verify};
 use requests::{HistoryForm, invalidate, show_events, show_history, show_status};
@@ -445,7 +445,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             if grow {
                 attach::check_growable(node, &volume)?;
             }
-            let resized = nbd_server::config::Volume::named(&volume, size);
+            let resized = repl_cluster::config::Volume::named(&volume, size);
             storage::resize(config, node, &resized, force, timeout * 1000)?;
             if !force {
                 repl_drbd::warn_of_growth(node);
@@ -502,7 +502,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
 
 /// Parses a size in the config file's notation.
 fn size_of(text: &str) -> Result<u64, Failure> {
-    nbd_server::config::size::parse(text).map_err(|why| usage!("{why}"))
+    repl_cluster::config::size::parse(text).map_err(|why| usage!("{why}"))
 }
 
 fn known_peer(config: &Config, node: &Node, name: String) -> Result<String, Failure> {

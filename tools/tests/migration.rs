@@ -7,8 +7,8 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use nbd_server::admin::{AdminError, ExitCode, Report, to_line};
-use nbd_server::internal::admin::{Request, Response};
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::{AdminError, ExitCode, Report, to_line};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tools::cluster::Port;

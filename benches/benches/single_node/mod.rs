@@ -4,8 +4,8 @@
 //! This module uses the core's API as a program written for the first release would. If it has to
 //! change in order to compile, such programs break too.
 
-use nbd_server::reactor::pool::Pool;
-use nbd_server::reactor::sizes;
+use data_path::reactor::pool::Pool;
+use data_path::reactor::sizes;
 use replicator::io::{AdminCommand, ClientOp, DiskError, Input, Output, WriteData};
 use replicator::meta::config::Name;
 use replicator::meta::label::{FormatParams, format_node};
@@ -84,7 +84,7 @@ impl SingleNode {
             random: 0,
         };
         let deadline = now.after(60_000_000_000);
-        node.core.handle(
+        node.core.on_event(
             now,
             Input::Admin {
                 id: AdminId(1),
@@ -116,7 +116,7 @@ impl SingleNode {
                 data: WriteData::Borrowed(&self.payload),
             };
             let req = ReqId(u64::from(n));
-            self.core.handle(self.now, Input::Client { req, op });
+            self.core.on_event(self.now, Input::Client { req, op });
         }
         let mut answered = 0;
         while answered < writes {
@@ -136,7 +136,7 @@ impl SingleNode {
                     drop(op);
                     let result = Ok(());
                     self.core
-                        .handle(self.now, Input::DiskDone { ticket, result });
+                        .on_event(self.now, Input::DiskDone { ticket, result });
                 }
                 Output::Reply { result, .. } => {
                     result.expect("nothing fails here");

@@ -19,7 +19,7 @@ use benches::error::{BenchError, io_error};
 use benches::fio::{Fio, Measured, Span, parse, run_to_completion, timeout_of};
 use benches::jobs::{Job, Pattern};
 use clap::Parser;
-use nbd_server::nbd::client::Uri;
+use repl_cluster::nbd_client::Uri;
 use tools::cluster::{Cluster, Spec};
 use tools::demo::{scratch_dir, watch_signals};
 

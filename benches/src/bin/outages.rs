@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 use benches::error::{BenchError, io_error};
 use benches::results::median;
 use clap::Parser;
-use nbd_server::nbd::client::{Client, Options as ClientOptions, Uri};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use repl_cluster::nbd_client::{Client, Options as ClientOptions, Uri};
 use tools::cluster::{Cluster, Spec};
 use tools::demo::{scratch_dir, watch_signals};
 

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use benches::error::BenchError;
 use benches::results::median;
 use clap::Parser;
-use nbd_server::nbd::client::{Client, ClientError, Options as ClientOptions, Uri};
+use repl_cluster::nbd_client::{Client, ClientError, Options as ClientOptions, Uri};
 use tools::cluster::{Cluster, Spec};
 use tools::demo::{scratch_dir, watch_signals};
 

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use nbd_server::config::{Config, size};
-use nbd_server::nbd::client::{Endpoint, Uri};
+use repl_cluster::config::{Config, size};
+use repl_cluster::nbd_client::{Endpoint, Uri};
 
 /// Parses the input as a config file.
 pub fn check(input: &[u8]) {

@@ -1,8 +1,8 @@
 //! Fuzzes the client's side of the NBD handshake.
 
-use nbd_server::nbd::client::{ClientError, ExportDetails, Handshake, HandshakeEvent};
-use nbd_server::nbd::protocol::PAYLOAD_BYTES_MAX;
-use nbd_server::nbd::{Export, ExportTable, Limits, Session};
+use repl_cluster::nbd_client::{ClientError, ExportDetails, Handshake, HandshakeEvent};
+use data_path::nbd::protocol::PAYLOAD_BYTES_MAX;
+use data_path::nbd::{Export, ExportTable, Limits, Session};
 
 /// Feeds `input` to a client in chunks of `step` bytes. If the export opens, returns the bytes
 /// consumed and the export's details.

@@ -1,6 +1,6 @@
 //! Fuzzes the parser for NBD URIs.
 
-use nbd_server::nbd::client::Uri;
+use repl_cluster::nbd_client::Uri;
 
 /// Parses the input as a URI, and checks that it survives a round trip.
 pub fn check(input: &[u8]) {

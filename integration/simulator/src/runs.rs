@@ -1,7 +1,8 @@
 //! Random runs. A seed determines the cluster, its workload and its faults.
 
-use replicator::internal::undo::{SHARING_LEVEL, UndoTimes};
 use replicator::io::AdminCommand;
+use replicator::undo::chunk::SHARING_LEVEL;
+use replicator::undo::driver::UndoTimes;
 use replicator::{AckPolicy, OnNoQuorum, WithoutRoom};
 
 use crate::faults::{choose_victims, garble_frames, inject, leave_primary_alone};

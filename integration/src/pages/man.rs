@@ -5,7 +5,7 @@ use std::io;
 
 use clap::Command;
 use clap_mangen::Man;
-use nbd_server::config::keys;
+use repl_cluster::config::keys;
 
 use super::{CONFIG_EXAMPLE, CONFIG_INTRO, SECTION, sections};
 

@@ -3,8 +3,8 @@
 use std::fmt::Write;
 
 use clap::{Arg, Command};
-use nbd_server::config::keys;
-use nbd_server::internal::config::{EDITS, EditRule};
+use repl_cluster::config::edits::{Rule as EditRule, TABLE as EDITS};
+use repl_cluster::config::keys;
 
 use super::{CONFIG_INTRO, sections, verbs};
 
@@ -89,7 +89,7 @@ fn sentences(text: &str) -> String {
 pub(super) fn config() -> String {
     let mut page = format!(
         "# The config file\n\n\
-         <!-- Generated from nbd-server/src/config/keys.rs by: cargo pages -- --reference -->\n\n\
+         <!-- Generated from nbd-server/cluster/src/config/keys.rs by: cargo pages -- --reference -->\n\n\
          This page is also installed as `man 5 pbx.toml`.\n\n{}\n\n\
          [The disk alone](../guides/install.md#three-hosts-step-by-step) has an example.\n",
         CONFIG_INTRO.join("\n\n")

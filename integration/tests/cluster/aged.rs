@@ -5,7 +5,7 @@ use std::process::Command;
 
 use integration::past::{Replctl, Scratch, age, fill_points};
 use integration::{BOUND, MIB, Scene, small};
-use nbd_server::nbd::client::Uri;
+use repl_cluster::nbd_client::Uri;
 use serde_json::Value;
 use tools::cluster::Spec;
 

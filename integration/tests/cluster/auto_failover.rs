@@ -16,9 +16,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use integration::{BOUND, MEMORY, Rng, Scene, await_disconnect, roomy, small, test_seed};
-use nbd_server::nbd::client::{Client, ClientError, Uri};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use repl_cluster::nbd_client::{Client, ClientError, Uri};
 use tempfile::TempDir;
 use tools::cluster::Spec;
 

@@ -12,8 +12,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use integration::{BOUND, Rng, Scene, roomy, small};
-use nbd_server::config::Config;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use repl_cluster::config::Config;
 use replicator::meta::config::Name;
 use replicator::types::{Epoch, Seq};
 use replicator::wire::frame::{FRAME_BYTES_MAX, Frame, encode};

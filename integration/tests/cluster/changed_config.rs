@@ -211,7 +211,7 @@ fn swapped_addresses_are_blamed_on_the_host_that_has_them() {
         scene.cluster.config().to_owned(),
         read(scene.cluster.config()),
     );
-    let config = nbd_server::config::Config::load(&file).expect("a config");
+    let config = repl_cluster::config::Config::load(&file).expect("a config");
     let [b, c] = [1, 2].map(|node| config.nodes[node].address.to_string());
     let swapped = good.replace(&b, "@").replace(&c, &b).replace('@', &c);
     fs::write(&file, swapped).expect("written");

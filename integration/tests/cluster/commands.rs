@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use integration::{BOUND, Scene, small};
-use nbd_server::nbd::client::{Client, ClientError, Uri};
+use repl_cluster::nbd_client::{Client, ClientError, Uri};
 use tools::cluster::exit;
 
 /// Runs a `replctl` verb on a node, and returns the exit code. Checks that a failure prints exactly

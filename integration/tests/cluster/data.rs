@@ -2,7 +2,7 @@
 //! and P10 (a store is the raw image).
 
 use integration::{MIB, Scene, small};
-use nbd_server::nbd::client::ClientRequest;
+use repl_cluster::nbd_client::ClientRequest;
 use tools::cluster::Spec;
 use tools::demo::workload::{Job, Pace, Stream};
 

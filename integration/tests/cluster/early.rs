@@ -3,9 +3,9 @@
 //! (one order of writes).
 
 use integration::{MEMORY, Scene, roomy, small};
-use nbd_server::admin::Status;
-use nbd_server::early_start::Claim;
-use nbd_server::nbd::client::{Client, ClientError, Uri};
+use repl_cluster::admin::Status;
+use repl_cluster::host::early_start::Claim;
+use repl_cluster::nbd_client::{Client, ClientError, Uri};
 use tools::cluster::Spec;
 
 /// Enables early start, with a lease that leaves a busy machine time for some I/O.

@@ -5,11 +5,11 @@ use std::fs;
 use std::net::TcpListener;
 
 use integration::{BOUND, MIB, Scene, small};
-use nbd_server::config::Config;
-use nbd_server::internal::config::{EDITS, EditRule};
-use nbd_server::tls::secret::Secret;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use repl_cluster::config::Config;
+use repl_cluster::config::edits::{Rule as EditRule, TABLE as EDITS};
+use repl_cluster::tls::secret::Secret;
 use tools::cluster::{Spec, exit};
 
 use crate::add_node::without;
@@ -219,7 +219,7 @@ fn no_reload_cuts_the_primary_off_unless_that_is_forced() {
     let [old, new] = [0, 1].map(|_| Secret::generate().expect("random numbers").text());
     let install = |name: &str, text: &str| {
         let file = dir.join(format!("{name}.secret"));
-        nbd_server::atomic_file::write(&file, text, 0o600, true).expect("written");
+        repl_cluster::host::atomic_file::write(&file, text, 0o600, true).expect("written");
     };
     for name in ["pbx-a", "pbx-b", "pbx-c"] {
         install(name, &old);

@@ -2,10 +2,10 @@
 
 use std::net::Ipv4Addr;
 
+use data_path::channel::IoEngine;
+use data_path::reactor::ring::Ring;
 use integration::machine::{SANDBOX, has_sandbox};
 use integration::{BOUND, Scene, report_skip, small};
-use nbd_server::internal::channel::IoEngine;
-use nbd_server::reactor::ring::Ring;
 use tools::cluster::{Host, Spec};
 
 #[test]

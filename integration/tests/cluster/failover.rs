@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use integration::{BOUND, Scene, await_disconnect, roomy, small};
-use nbd_server::nbd::client::{Client, ClientError, ClientRequest};
+use repl_cluster::nbd_client::{Client, ClientError, ClientRequest};
 
 /// Reads replies until the connection fails. Returns their number and the error.
 fn answers(mut client: Client) -> (usize, ClientError) {

@@ -2,7 +2,7 @@
 //! point in time) and P10 (a store is the raw image).
 
 use integration::{BOUND, Scene, small};
-use nbd_server::nbd::client::ClientRequest;
+use repl_cluster::nbd_client::ClientRequest;
 use tools::cluster::{Spec, exit};
 
 fn ctl(scene: &Scene, node: usize, verb: &[&str]) -> (i32, String) {

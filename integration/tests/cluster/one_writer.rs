@@ -4,15 +4,16 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 
+use data_path::nbd::protocol::TransmissionFlags;
+use data_path::nbd::{NbdError, SIMPLE_REPLY_BYTES};
 use integration::{BOUND, Scene, small};
-use nbd_server::admin::ExitCode;
-use nbd_server::admin::lease::{Lease, LeaseError};
-use nbd_server::config::Config;
-use nbd_server::nbd::client::claim::{self, Opened};
-use nbd_server::nbd::client::{Client, ClientError, ClientRequest, Pipeline};
-use nbd_server::nbd::protocol::TransmissionFlags;
-use nbd_server::nbd::{NbdError, SIMPLE_REPLY_BYTES};
-use nbd_server::tls::{self, identity::Identity};
+use repl_cluster::admin::ExitCode;
+use repl_cluster::admin::lease::{Lease, LeaseError};
+use repl_cluster::config::Config;
+use repl_cluster::nbd_client::claim::{self, Opened};
+use repl_cluster::nbd_client::{Client, ClientError, ClientRequest, Pipeline};
+use repl_cluster::tls;
+use repl_cluster::tls::identity::Identity;
 use tools::cluster::Port;
 
 use crate::write_leases::{await_owner, await_report, block, connect, node, take, write_of};

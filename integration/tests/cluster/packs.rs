@@ -5,10 +5,11 @@ use std::path::Path;
 use std::process::Command;
 
 use integration::{BOUND, MIB, Scene, small};
-use nbd_server::config::Config;
-use nbd_server::internal::points::Files;
-use replicator::internal::undo::{Catalogue, Image};
+use repl_cluster::config::Config;
+use repl_cluster::node::points::Files;
 use replicator::types::VolumeId;
+use replicator::undo::catalogue::Catalogue;
+use replicator::undo::image::Image;
 use tools::cluster::{Spec, exit};
 use tools::demo::stop_cleanly;
 
@@ -75,7 +76,7 @@ fn at_mark(config: &Config, node: usize, mark: &str) -> Option<Vec<Vec<u8>>> {
     let mut files = Files::open(&config.nodes[node]).ok()?;
     let points = Catalogue::load(&mut files).ok()?.points;
     let point = (points.iter()).find(|p| p.bookmark.is_some_and(|name| name.as_str() == mark))?;
-    let read = |(id, volume): (u16, &nbd_server::config::Volume)| {
+    let read = |(id, volume): (u16, &repl_cluster::config::Volume)| {
         let mut data = vec![0; volume.size_bytes as usize];
         let image = Image::open(&mut files, point, VolumeId(id));
         image.ok()?.read(&mut files, 0, &mut data).ok()?;

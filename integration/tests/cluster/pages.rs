@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use integration::pages::{CONFIG_EXAMPLE, commands, generate, reference, verbs};
-use nbd_server::config::{Config, keys};
+use repl_cluster::config::{Config, keys};
 
 fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))

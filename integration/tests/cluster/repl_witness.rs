@@ -14,9 +14,10 @@ use std::time::{Duration, Instant};
 
 use integration::machine::SANDBOX;
 use integration::{BOUND, MEMORY, Scene, programs, roomy};
-use nbd_server::admin::client::Client;
-use nbd_server::admin::{Request, Response, Status};
-use nbd_server::config::Config;
+use repl_cluster::admin::Status;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::config::Config;
 use serde_json::Value;
 use tempfile::TempDir;
 use tools::cluster::{Cluster, Port, Spec, exit};
@@ -202,8 +203,8 @@ pub(crate) fn await_witness(scene: &mut Scene, node: usize, connection: &str) {
 fn status_of_witness(config: &Config) -> Result<Status, String> {
     let (me, witness) = (&config.nodes[1], config.repl_witness().expect("a witness"));
     let client = Client::connect_remote(config, me, witness);
-    match client.and_then(|mut client| client.call(&Request::Status)) {
-        Ok(Response::Status(status)) => Ok(*status),
+    match client.and_then(|mut client| client.request(&Request::Status)) {
+        Ok(Response::Status(status)) => Ok(status.status),
         other => Err(format!("{other:?}")),
     }
 }

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::thread::JoinHandle;
 
 use integration::{BOUND, Scene, programs, small};
-use nbd_server::admin::lease::LeaseError;
-use nbd_server::admin::{AdminError, ExitCode, Role};
-use nbd_server::restart::{self, Options, RestartError, Restarted, STANDBY_FLAG};
+use repl_cluster::admin::lease::LeaseError;
+use repl_cluster::admin::{AdminError, ExitCode, Role};
+use repl_cluster::restart::{self, Options, RestartError, Restarted, STANDBY_FLAG};
 use tools::cluster::{Host, Spec, exit};
 
 use crate::fencing::{agent, fence};
@@ -17,9 +17,10 @@ use crate::write_leases::{await_owner, await_report, block, connect, node, take}
 
 /// The longest reservation, so that a slow machine cannot outlast it.
 fn options() -> Options {
-    let mut options = Options::default();
-    options.reservation_ms = restart::RESERVATION_MS_MAX;
-    options
+    Options {
+        reservation_ms: restart::RESERVATION_MS_MAX,
+        ..Options::default()
+    }
 }
 
 fn request(scene: &Scene, at: usize) -> Result<Restarted, RestartError> {
@@ -286,7 +287,7 @@ fn a_secondary_does_not_restart_if_that_could_fail_the_primarys_clients() {
     let refused = scene
         .cluster
         .wait("pbx-b knows the Primary", BOUND, |cluster| {
-            let config = nbd_server::config::Config::load(cluster.config()).expect("a config");
+            let config = repl_cluster::config::Config::load(cluster.config()).expect("a config");
             Ok(match restart::request(&config.nodes[1], &options()) {
                 Err(RestartError::Refused(error)) => Ok(error),
                 other => Err(format!("{other:?}")),

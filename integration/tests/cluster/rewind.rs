@@ -8,10 +8,12 @@ pub(crate) mod steps;
 use std::ops::Range;
 
 use integration::{BOUND, Scene, small};
-use nbd_server::internal::points::Files;
-use nbd_server::nbd::client::{Client, ClientError, ClientRequest, Uri};
-use replicator::internal::undo::{CLOSE_MS, Catalogue, Image, Point};
+use repl_cluster::nbd_client::{Client, ClientError, ClientRequest, Uri};
+use repl_cluster::node::points::Files;
 use replicator::types::VolumeId;
+use replicator::undo::catalogue::Catalogue;
+use replicator::undo::image::Image;
+use replicator::undo::point::{CLOSE_MS, Point};
 use tools::cluster::Spec;
 
 use crate::write_leases::{await_report, node};

@@ -153,10 +153,10 @@ fn a_start_after_a_crash_reads_few_checksum_pages_after_writes_all_over_a_large_
             .expect("written");
     }
     await_applied(&mut scene);
-    let config = nbd_server::config::Config::load(scene.cluster.config()).expect("valid");
+    let config = repl_cluster::config::Config::load(scene.cluster.config()).expect("valid");
     scene.await_status(VICTIM, "a summary covers the writes", |_| {
         let summary =
-            nbd_server::startup::superblock(&config.nodes[VICTIM]).and_then(|s| s.summary);
+            repl_cluster::startup::superblock(&config.nodes[VICTIM]).and_then(|s| s.summary);
         let regions = summary.map(|at| at.written.to_raw().map(|word| word.get().count_ones()));
         regions.is_some_and(|regions| regions.iter().sum::<u32>() < 450)
     });

@@ -3,9 +3,10 @@
 //! (acknowledged writes are durable) holds at every step.
 
 use integration::{BOUND, Scene, roomy};
-use nbd_server::admin::client::{Client, report_of};
-use nbd_server::config::Config;
-use nbd_server::internal::admin::{Partner, Request, Response};
+use repl_cluster::admin::client::{Client, report_of};
+use repl_cluster::admin::partner::Partner;
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::config::Config;
 use tools::cluster::{Spec, Status, exit};
 
 const A: usize = 0;

@@ -5,12 +5,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use integration::{BOUND, MIB, Scene, small};
-use nbd_server::admin::client::report_of;
-use nbd_server::admin::{Code, Health, Report};
-use nbd_server::config::Config;
-use nbd_server::internal::admin::undo::UndoState;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::undo::UndoState;
+use repl_cluster::admin::{Code, Health, Report};
+use repl_cluster::config::Config;
 use tools::cluster::{Spec, exit};
 
 const UNDO: &str = "[undo]\nsize = \"32MiB\"\n";

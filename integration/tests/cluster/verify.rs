@@ -262,8 +262,8 @@ fn a_block_that_no_node_has_is_an_alarm_until_it_is_zeroed_and_makes_no_node_unf
 
 #[test]
 fn a_block_is_zeroed_only_if_it_is_still_lost() {
-    use nbd_server::admin::client::Client;
-    use nbd_server::internal::admin::{Request, Response};
+    use repl_cluster::admin::client::Client;
+    use repl_cluster::admin::protocol::{Request, Response};
 
     let scene = with_lost_blocks(&[1, 2]);
     // Block 0 is intact, 1 is lost, 2 is written again, and 3 has a copy on the other nodes.
@@ -272,7 +272,7 @@ fn a_block_is_zeroed_only_if_it_is_still_lost() {
     client
         .write_at(2 * 4096, &[1; 4096], true)
         .expect("written");
-    let config = nbd_server::config::Config::load(scene.cluster.config()).expect("valid");
+    let config = repl_cluster::config::Config::load(scene.cluster.config()).expect("valid");
     for (block, is_done) in [
         (0, true),
         (1, true),

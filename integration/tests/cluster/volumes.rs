@@ -2,7 +2,7 @@
 //! (acknowledged writes are durable) and P10 (a store is the raw image).
 
 use integration::{BOUND, MIB, Scene, small};
-use nbd_server::nbd::client::Client;
+use repl_cluster::nbd_client::Client;
 use tools::cluster::exit;
 use tools::demo::stop_cleanly;
 

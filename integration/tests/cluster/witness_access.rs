@@ -5,9 +5,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use integration::{BOUND, Scene, small};
-use nbd_server::admin::remote::greet;
-use nbd_server::config::Config;
-use nbd_server::tls::Stream;
+use repl_cluster::admin::remote::greet;
+use repl_cluster::config::Config;
+use repl_cluster::tls::Stream;
 use replicator::meta::config::Name;
 use replicator::types::{BLOCK_BYTES, Epoch, Incarnation, RecordId, Seq, VolumeId};
 use replicator::wire::frame::{

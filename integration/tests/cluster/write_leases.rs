@@ -5,14 +5,14 @@ use std::io::{Read, Write};
 use std::time::Duration;
 
 use integration::{BOUND, MEMORY, Scene, small};
-use nbd_server::admin::client::{Client as Admin, report_of};
-use nbd_server::admin::lease::{self, Lease, LeaseError};
-use nbd_server::admin::{ExitCode, Report};
-use nbd_server::config::{Config, Node};
-use nbd_server::early_start::Claim;
-use nbd_server::nbd::client::claim::{self, OpenError};
-use nbd_server::nbd::client::{Client, ClientRequest, Pipeline};
-use nbd_server::tls::identity::Identity;
+use repl_cluster::admin::client::{Client as Admin, report_of};
+use repl_cluster::admin::lease::{self, Lease, LeaseError};
+use repl_cluster::admin::{ExitCode, Report};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::early_start::Claim;
+use repl_cluster::nbd_client::claim::{self, OpenError};
+use repl_cluster::nbd_client::{Client, ClientRequest, Pipeline};
+use repl_cluster::tls::identity::Identity;
 use tools::cluster::{Port, Spec};
 
 use crate::fencing::fence;
@@ -57,7 +57,7 @@ fn refusal(scene: &mut Scene, at: usize, lease: &Lease) -> OpenError {
 
 /// Connects a client with the claim, as soon as the node serves it.
 pub(crate) fn connect(scene: &mut Scene, at: usize, lease: &Lease) -> Client {
-    let uri = nbd_server::nbd::client::Uri::unix(&lease.export, scene.cluster.nbd_socket(at));
+    let uri = repl_cluster::nbd_client::Uri::unix(&lease.export, scene.cluster.nbd_socket(at));
     let connected = scene.cluster.wait("the claim is served", BOUND, |_| {
         Ok(Client::connect(&uri).map_err(|error| error.to_string()))
     });
@@ -273,7 +273,7 @@ fn an_owner_follows_the_primary_over_tls_and_keeps_other_hosts_out() {
     let request = write_of(0, &[1; BLOCK]);
     pipeline.submit(&request, &mut bytes).expect("valid");
     owner.stream.write_all(&bytes).expect("sent");
-    let mut reply = [0; nbd_server::nbd::SIMPLE_REPLY_BYTES];
+    let mut reply = [0; data_path::nbd::SIMPLE_REPLY_BYTES];
     owner.stream.read_exact(&mut reply).expect("answered");
     assert_eq!(block(&mut scene.open(1, "db"), 0), [1; BLOCK]);
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use integration::{BOUND, Scene, small};
-use nbd_server::config::Config;
+use repl_cluster::config::Config;
 use tools::cluster::exit;
 
 /// Writes a copy of the config in which every node has the directories of pbx-b. Returns its path.

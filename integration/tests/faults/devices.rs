@@ -88,7 +88,7 @@ fn restart_after_the_exit(scene: &mut Scene, device: &Device, overwrite: impl Fn
     nix::sys::signal::kill(pid, nix::sys::signal::SIGKILL).expect("killed");
     overwrite();
     scene.await_peer_down(0, 1);
-    let is_claimed = nbd_server::lock::user(device.path()).is_some();
+    let is_claimed = repl_cluster::host::lock::user(device.path()).is_some();
     device.release();
     scene.cluster.kill(1).expect("it has exited");
     scene.cluster.start(1).expect("started again");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use integration::{BOUND, Disk, FailAt, MIB, Scene, await_disconnect, roomy, small};
-use nbd_server::nbd::client::ClientRequest;
+use repl_cluster::nbd_client::ClientRequest;
 use tools::cluster::{Spec, exit};
 use tools::demo::workload::{Job, Pace, Running, Stream};
 

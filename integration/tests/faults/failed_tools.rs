@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use integration::{Device, programs};
-use nbd_server::tls::secret::Secret;
 use nix::sys::statvfs::statvfs;
+use repl_cluster::tls::secret::Secret;
 use tempfile::TempDir;
 use tools::cluster::Port;
 

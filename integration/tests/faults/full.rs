@@ -5,9 +5,9 @@ use std::os::unix::fs::{MetadataExt, symlink};
 use std::process::Command;
 
 use integration::{BOUND, MIB, Scene, small};
-use nbd_server::admin::client::Client;
-use nbd_server::internal::admin::Request;
-use nbd_server::internal::service_run;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::protocol::Request;
+use repl_cluster::node::service_run;
 use tempfile::TempDir;
 use tools::cluster::{Spec, exit};
 use tools::demo::workload::{Job, Pace, Stream};

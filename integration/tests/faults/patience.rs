@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use integration::{BOUND, Network, Scene, small};
-use nbd_server::internal::service_run;
+use repl_cluster::node::service_run;
 use tools::cluster::{Spec, exit};
 
 use super::idle::shell;

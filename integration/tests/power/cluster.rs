@@ -12,16 +12,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::AdminError;
-use nbd_server::internal::channel::{
+use data_path::channel::{
     self, Admission, Command, DataHandle, Snapshot, Stream, ToControl, ToData,
 };
-use nbd_server::internal::data_thread::{Params, start};
-use nbd_server::nbd::Terms;
-use nbd_server::reactor::backing_files::BackingFiles;
-use nbd_server::reactor::engine;
-use nbd_server::reactor::record::Recorder;
-use nbd_server::reactor::ring::RingError;
+use data_path::nbd::Terms;
+use data_path::reactor::backing_files::BackingFiles;
+use data_path::reactor::engine;
+use data_path::reactor::launch::{Params, start};
+use data_path::reactor::record::Recorder;
+use data_path::reactor::ring::RingError;
+use repl_cluster::admin::AdminError;
 use replicator::io::AdminCommand;
 use replicator::meta::config::Name;
 use replicator::meta::label::{FormatParams, format_node};

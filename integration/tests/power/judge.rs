@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use nbd_server::reactor::record::io_trace::Part;
+use data_path::reactor::record::io_trace::Part;
 use replicator::journal::batch::Kind;
 use replicator::journal::scan::{Decision, scan_applied};
 use replicator::recover::{Recovered, recover};

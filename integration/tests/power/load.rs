@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use data_path::nbd::protocol::CommandFlags;
+use data_path::nbd::wire::request;
+use data_path::nbd::{Cookie, SIMPLE_REPLY_BYTES};
 use integration::Rng;
-use nbd_server::nbd::protocol::CommandFlags;
-use nbd_server::nbd::wire::request;
-use nbd_server::nbd::{Cookie, SIMPLE_REPLY_BYTES};
 use replicator::types::VolumeId;
 
 use crate::cluster::{BOUND, Cluster, VOLUMES};

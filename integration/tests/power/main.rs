@@ -40,8 +40,8 @@ use std::ops::AddAssign;
 use std::path::Path;
 use std::time::Instant;
 
+use data_path::reactor::record::io_trace::Part;
 use integration::{Rng, test_seed};
-use nbd_server::reactor::record::io_trace::Part;
 use replicator::types::VolumeId;
 
 use crate::cluster::{Cluster, NODES, VOLUMES, tape};

@@ -24,8 +24,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use data_path::reactor::record::io_trace::Part;
 use integration::Rng;
-use nbd_server::reactor::record::io_trace::Part;
 use replicator::io::DiskError;
 use replicator::recover::BlockRead;
 

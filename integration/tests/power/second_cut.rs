@@ -4,8 +4,8 @@ use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use data_path::reactor::record::io_trace::Part;
 use integration::Rng;
-use nbd_server::reactor::record::io_trace::Part;
 use replicator::Replica;
 use replicator::io::{DiskOp, Input, Output, Parts, SideFile};
 use replicator::memory::{Buffer, Memory, Purpose};
@@ -67,7 +67,7 @@ pub(crate) fn boot_and_run(node: usize, walk: &Walk, rng: &mut Rng) -> Result<(W
         }
         drop(op);
         let result = Ok(());
-        core.handle(now, Input::DiskDone { ticket, result });
+        core.on_event(now, Input::DiskDone { ticket, result });
     }
     Ok((walk, begun))
 }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use nbd_server::reactor::record::io_trace::{self, Change, Entry, Noted, Part};
+use data_path::reactor::record::io_trace::{self, Change, Entry, Noted, Part};
 use replicator::types::*;
 
 /// The effect of an operation on its file.

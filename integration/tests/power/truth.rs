@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 
-use nbd_server::reactor::record::io_trace::Change;
+use data_path::reactor::record::io_trace::Change;
 use replicator::journal::batch::{self, Header, Kind};
 use replicator::store::sums::BlockSum;
 use replicator::types::*;

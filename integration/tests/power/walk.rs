@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use nbd_server::reactor::record::io_trace::Part;
+use data_path::reactor::record::io_trace::Part;
 use replicator::journal::batch::{self, Header};
 use replicator::journal::log::Entry;
 use replicator::meta::superblock::{COPIES, COPIES_QUORUM, COPY_STRIDE_BYTES, Superblock};

@@ -8,7 +8,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use nbd_server::nbd::client::{Client, ClientError, Options};
+use repl_cluster::nbd_client::{Client, ClientError, Options};
 use tools::demo::oracle::Stamp;
 
 use crate::machine::Machine;

@@ -1,7 +1,7 @@
 //! Makes nodes that are no full members, and checks that the force is the last resort.
 
 use integration::BOUND;
-use nbd_server::admin::{Membership, Status};
+use repl_cluster::admin::{Membership, Status};
 
 use crate::faults::Fault;
 use crate::plan::Node;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use integration::Rng;
-use nbd_server::admin::Membership;
+use repl_cluster::admin::Membership;
 
 /// From this seed on, a plan with `auto-failover` also has maintenance, a stopped service, or both.
 const FIRST_WITH_ORDERS: u64 = 1000;

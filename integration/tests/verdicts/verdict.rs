@@ -5,7 +5,7 @@ use std::io::Read;
 use std::time::{Duration, Instant};
 
 use integration::BOUND;
-pub(crate) use nbd_server::admin::Health;
+pub(crate) use repl_cluster::admin::Health;
 use serde_json::Value;
 
 use crate::Outcome;

@@ -10,9 +10,6 @@
 //! | [`nbd`] | the server's side of the NBD protocol, without I/O |
 //! | [`tls`] | the encryption of a connection after its handshake |
 //! | [`host`] | files, devices, mounts, locks and the clock |
-//!
-//! This crate is no interface: any version may change it. But `nbd_server` re-exports many of its
-//! modules at released paths. An item in such a module is released, unless it is `#[doc(hidden)]`.
 
 pub mod channel;
 pub mod host;

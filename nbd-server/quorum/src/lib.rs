@@ -1,5 +1,4 @@
-//! Predicts what the core can do without some of its nodes. This crate is no interface: any version
-//! may change it.
+//! Predicts what the core can do without some of its nodes.
 //!
 //! Every verdict, guard and warning counts votes and copies here. The rules are those of
 //! `docs/internals/protocol.md`. The crate needs no part of `repld`, so that the simulator's
@@ -15,10 +14,10 @@
 pub mod fence_agents;
 pub mod power_fence;
 
-use replicator::internal::Share;
 use replicator::meta::config::majority;
 use replicator::status::{ConnectionState, Membership, Role};
 use replicator::types::NodeId;
+use replicator::view::votes::Share;
 use replicator::view::{Diagnosis, View};
 
 /// The most that a node can contribute now. Its membership decides whether that counts.

@@ -1,4 +1,4 @@
-//! One [`Profile`] for each server that a phone system can have. This crate is no interface.
+//! One [`Profile`] for each server that a phone system can have.
 //!
 //! The profiles are compiled in, so no config and no peer can make a host run another program or
 //! read another file. This crate has no I/O. It exports no single profile: other code finds one by a

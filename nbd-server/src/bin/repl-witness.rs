@@ -3,6 +3,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    nbd_server::internal::version::set_commit(commit::hash!());
-    nbd_server::witness::main()
+    repl_cluster::node::version::set_commit(commit::hash!());
+    repl_witness::main()
 }

@@ -8,16 +8,16 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use data_path::channel::meters::{DiskFile, DiskKind, Histogram, RequestKind, Work};
+use repl_cluster::admin::Report;
+use repl_cluster::admin::activity::{Acknowledgements, Counters, Minute, Requests, Tally};
+use repl_cluster::admin::file_system::FileSystem;
+use repl_cluster::config::NodeRole;
+use repl_cluster::host::ticks::tick;
+use repl_cluster::host::{clock, send_queues};
 use replicator::types::Time;
 
-use crate::admin::Report;
-use crate::admin::activity::{Acknowledgements, Counters, Minute, Requests, Tally};
-use crate::admin::file_system::FileSystem;
-use crate::channel::meters::{DiskFile, DiskKind, Histogram, RequestKind, Work};
-use crate::config::NodeRole;
 use crate::control::common::{Context, LinkState};
-use crate::host::ticks::tick;
-use crate::host::{clock, send_queues};
 use hour::Hour;
 use slowness::{LINK_DELAY, Slowness};
 

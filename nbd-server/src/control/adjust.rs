@@ -6,6 +6,13 @@ mod undo;
 use std::sync::Arc;
 use std::time::Duration;
 
+use data_path::channel::ToData;
+use repl_cluster::admin::adjusted::{self, Line, Meaning};
+use repl_cluster::admin::{AdminError, ExitCode};
+use repl_cluster::config::{Adjustment, Config, Node, NodeRole, Volume, size};
+use repl_cluster::node::running;
+use repl_cluster::node::stores::store_taken;
+use repl_cluster::tls::identity::Identity;
 use replicator::io::AdminCommand;
 use replicator::meta::config::Name;
 use replicator::meta::volumes::Volumes;
@@ -13,17 +20,10 @@ use replicator::types::{NodeId, Time};
 
 use self::peers::Keys;
 use self::undo::UndoChange;
-use crate::admin::adjusted::{self, Line, Meaning};
-use crate::admin::{AdminError, ExitCode};
-use crate::channel::ToData;
-use crate::config::{Adjustment, Config, Node, NodeRole, Volume, size};
-use crate::control::ListenError;
 use crate::control::common::deadlines::deadline_in;
 use crate::control::common::next_start::{self, refused};
 use crate::control::common::{Context, LinkState, Trust};
-use crate::node::running;
-use crate::node::stores::store_taken;
-use crate::tls::identity::Identity;
+use repl_cluster::node::listen::ListenError;
 
 /// The outcome of a reload.
 #[derive(Clone, Default)]

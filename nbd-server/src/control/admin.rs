@@ -7,22 +7,22 @@ use std::io;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
+use data_path::channel::Stream;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 use nix::unistd::geteuid;
+use repl_cluster::admin::facts::Facts;
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::repeats::Codec;
+use repl_cluster::admin::service::{ServiceRequest, ServiceView};
+use repl_cluster::admin::{AdminError, ExitCode, LineBuffer, Report, Status, changes, timestamp};
+use repl_cluster::host::waiting::{Ticket, WaitingRoom};
+use repl_cluster::host::{clock, ticks};
 use tokio::sync::watch;
 
-use crate::admin::facts::Facts;
-use crate::admin::protocol::{Request, Response};
-use crate::admin::repeats::Codec;
-use crate::admin::service::{ServiceRequest, ServiceView};
-use crate::admin::{AdminError, ExitCode, LineBuffer, Report, Status, changes, timestamp};
-use crate::channel::Stream;
 use crate::control::common::Context;
 use crate::control::common::limits::{ADMIN_CONNECTIONS_MAX, REMOTE_CONNECTIONS_MAX, Slot, Slots};
 use crate::control::runtime::Socket;
-use crate::host::waiting::{Ticket, WaitingRoom};
-use crate::host::{clock, ticks};
 
 /// How long a new connection may take to send its first request.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -400,7 +400,7 @@ mod tests {
 
     #[test]
     fn only_data_nodes_move_the_service_and_only_this_host_reports_on_it() {
-        use crate::admin::service::{Move, ServiceReport};
+        use repl_cluster::admin::service::{Move, ServiceReport};
 
         let planned = || Move::new("b", 1);
         for (request, origins) in [

@@ -9,11 +9,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::admin::backup::{BackupStatus, Results, Storage};
-use crate::admin::{Finding, Role, Severity, Status, backups};
-use crate::config::backup::Method;
+use repl_cluster::admin::backup::{BackupStatus, Results, Storage};
+use repl_cluster::admin::{Finding, Role, Severity, Status, backups};
+use repl_cluster::config::backup::Method;
+use repl_cluster::node::backups::{ResultFile, observe};
+
 use crate::control::common::Context;
-use crate::node::backups::{ResultFile, observe};
 
 /// How often this host's result is read while a backup runs, and after a change.
 const TICK: Duration = Duration::from_millis(500);
@@ -21,7 +22,7 @@ const TICK: Duration = Duration::from_millis(500);
 const OVERDUE_PERIODS: u64 = 2;
 
 fn now_ms() -> u64 {
-    crate::host::clock::time_of_day().0
+    repl_cluster::host::clock::time_of_day().0
 }
 
 /// This node's view of the cluster's backups.
@@ -192,18 +193,18 @@ impl Backups {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::Code;
-    use crate::admin::tests::example;
-    use crate::config::backup::Backup;
     use crate::control::testing::Bench;
-    use crate::node::backups::lock_path;
+    use crate::fixtures::example;
+    use repl_cluster::admin::Code;
+    use repl_cluster::config::backup::Backup;
+    use repl_cluster::node::backups::lock_path;
 
     const HOUR_MS: u64 = 3_600_000;
 
     fn daily() -> Bench {
         let bench = Bench::new(2);
         let backup = Backup {
-            method: crate::config::backup::Method::Command {
+            method: repl_cluster::config::backup::Method::Command {
                 program: "/bin/true".into(),
                 mount: Vec::new(),
             },

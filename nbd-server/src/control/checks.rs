@@ -11,7 +11,8 @@ mod unknown;
 
 use std::rc::Rc;
 
-use crate::config::NodeRole;
+use repl_cluster::config::NodeRole;
+
 use crate::control::common::{Context, Probes};
 
 /// Starts all checks. No client may have been served yet.

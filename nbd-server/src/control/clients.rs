@@ -13,22 +13,22 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use data_path::channel::{Admission, ClientId, Command, EarlyStart, Stream, ToData, may_serve};
+use data_path::nbd::{
+    Export, ExportIndex, ExportTable, ExportTableError, Limits, NegotiationEvent, Session, Terms,
+};
+use data_path::reactor::file;
+use repl_cluster::host::early_start;
+use repl_cluster::host::waiting::{Ticket, WaitingRoom};
+use repl_cluster::tls::{Handshake, explain_io};
 use replicator::types::{VOLUMES_MAX, VolumeId};
 
 use self::aliases::Aliases;
 use self::leases::{Leases, OpenedWriter};
 use self::plain::{Plain, Streak};
-use crate::channel::{Admission, ClientId, Command, EarlyStart, Stream, ToData, may_serve};
 use crate::control::common::limits::{NBD_CONNECTIONS_MAX, NBD_NEGOTIATING_MAX};
 use crate::control::common::{Context, Party, Trust};
 use crate::control::runtime::{self, Socket};
-use crate::host::early_start;
-use crate::host::waiting::{Ticket, WaitingRoom};
-use crate::nbd::{
-    Export, ExportIndex, ExportTable, ExportTableError, Limits, NegotiationEvent, Session, Terms,
-};
-use crate::reactor::file;
-use crate::tls::{Handshake, explain_io};
 
 /// How long a client may take to choose an export.
 const NEGOTIATION_TIMEOUT: Duration = Duration::from_secs(10);

@@ -13,12 +13,13 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use crate::admin::facts::topics::MOUNTS;
-use crate::admin::remount::LastMounts;
-use crate::admin::{Judgement, Report, Role, Silence, SilenceKind, Status, path_faults};
+use repl_cluster::admin::facts::topics::MOUNTS;
+use repl_cluster::admin::remount::LastMounts;
+use repl_cluster::admin::{Judgement, Report, Role, Silence, SilenceKind, Status, path_faults};
+use repl_cluster::host::alarms::alarm;
+
 use crate::control::common::Context;
 use crate::control::common::news::Sample;
-use crate::host::alarms::alarm;
 use feeds::Feeds;
 use hardware::Hardware;
 

@@ -9,18 +9,18 @@ mod resolve;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use replicator::internal::undo::BadBookmark;
+use data_path::channel::Command;
+use repl_cluster::admin::votes::{DECISION_TIMEOUT, Decision};
+use repl_cluster::admin::{AdminError, ExitCode};
+use repl_cluster::host::threads::spawn;
+use repl_cluster::node::stores::Devices;
 use replicator::io::AdminCommand;
+use replicator::meta::bookmark::BadBookmark;
 use replicator::meta::volumes::VolumeRecord;
 use replicator::types::{Time, VolumeId};
 
-use crate::admin::votes::{DECISION_TIMEOUT, Decision};
-use crate::admin::{AdminError, ExitCode};
-use crate::channel::Command;
 use crate::control::common::deadlines::{deadline_in, time_until};
 use crate::control::common::{ANSWER_TIMEOUT, BRIEF, Context, POLL, WORK_MIN};
-use crate::host::threads::spawn;
-use crate::node::stores::Devices;
 
 /// How long a demotion may take. It first applies all pending records.
 const DEMOTE_TIMEOUT: Duration = Duration::from_secs(110);
@@ -226,8 +226,8 @@ mod tests {
     use replicator::types::NodeId;
 
     use super::*;
-    use crate::admin::protocol::Request;
     use crate::control::testing::Bench;
+    use repl_cluster::admin::protocol::Request;
 
     #[test]
     fn a_demotion_is_repeated_while_a_client_is_leaving_but_not_for_ever() {

@@ -9,7 +9,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use data_path::channel::{Command, ControlEnd, DataHandle, Stream, ToControl};
+use data_path::nbd::ExportTableError;
+use data_path::reactor::exec::FatalSignals;
 use nix::sys::signal::{SigSet, Signal};
+use repl_cluster::admin::Report;
+use repl_cluster::admin::protocol::Request;
+use repl_cluster::config::Config;
+use repl_cluster::host::alarms;
+use repl_cluster::node::history::Writer;
+use repl_cluster::restart::{Handover, Process};
+use repl_cluster::tls::identity::Identity;
 use replicator::io::AdminCommand;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
@@ -35,24 +45,14 @@ use super::service::Service;
 use super::sockets::{Door, Sockets};
 use super::space::Space;
 use super::status::StatusBuilder;
-use super::{Listeners, checks, events, notify, runtime, store_changes};
-use crate::admin::Report;
-use crate::admin::protocol::Request;
-use crate::channel::{Command, ControlEnd, DataHandle, Stream, ToControl};
-use crate::config::Config;
-use crate::host::alarms;
-use crate::nbd::ExportTableError;
-use crate::node::history::Writer;
-use crate::reactor::exec::FatalSignals;
-use crate::restart::{Handover, Process};
-use crate::tls::identity::Identity;
+use super::{checks, events, notify, runtime, store_changes};
+use repl_cluster::node::listen::Listeners;
 
 /// How long the daemon waits for a clean stop before it exits anyway.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The reason why the control thread did not start, or ended unexpectedly.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ControlError {
     /// The runtime cannot be created.
     #[error(
@@ -173,7 +173,7 @@ impl Daemon {
         let cx = Rc::new(Context::new(Arc::clone(&config), me, data, events.ok()));
         let trust = Rc::new(Trust::new(&cx, identity));
         let clients = Rc::new(Clients::new(&cx, &trust)?);
-        let open = |watchdog: &crate::config::Watchdog| {
+        let open = |watchdog: &repl_cluster::config::Watchdog| {
             Watchdog::open(watchdog).map_err(|source| ControlError::Watchdog {
                 path: watchdog.device.clone(),
                 source,

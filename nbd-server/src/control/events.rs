@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
+use repl_cluster::admin::{Event, EventKind, Report, Status, changes, repeats, timestamp};
+use repl_cluster::host::ticks::tick;
 use serde_json::Value;
 
-use crate::admin::{Event, EventKind, Report, Status, changes, repeats, timestamp};
 use crate::control::common::{Context, resource_event};
-use crate::host::ticks::tick;
 
 /// How often to poll for changes that send no notification.
 const TICK: Duration = Duration::from_secs(1);
@@ -90,9 +90,9 @@ mod tests {
     use super::*;
     use std::cell::RefCell;
 
-    use crate::admin::tests::example;
-    use crate::admin::{AdminError, ExitCode, VerifyCounts, VerifyResult};
     use crate::control::testing::{Bench, settle};
+    use crate::fixtures::example;
+    use repl_cluster::admin::{AdminError, ExitCode, VerifyCounts, VerifyResult};
 
     #[test]
     fn each_lasting_change_is_recorded_once() {

@@ -17,15 +17,15 @@ use std::process::Command;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use data_path::channel::ToData;
+use repl_cluster::config::{Config, FencePeer};
+use repl_cluster::node::pacemaker;
 use replicator::io::AdminCommand;
 use replicator::meta::volumes::Volumes;
 use replicator::types::{NodeId, VolumeId};
 use replicator::view::{ConnectionState, DiskState, Membership, Role, Suspended, View};
 
-use crate::channel::ToData;
-use crate::config::{Config, FencePeer};
 use crate::control::common::{Context, LinkState, programs};
-use crate::node::pacemaker;
 
 /// How often to check whether a peer without a connection is lost.
 const TICK: Duration = Duration::from_millis(200);

@@ -15,19 +15,18 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
+use repl_cluster::admin::hold::HoldId;
+use repl_cluster::admin::{AdminError, ExitCode};
+use repl_cluster::host::threads::spawn_awaited;
+use repl_cluster::host::{atomic_file, bounded};
 use replicator::io::AdminCommand;
 use replicator::types::Time;
 use replicator::view::{PeerView, Role, Suspended};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, oneshot};
 
-use crate::admin::hold::HoldId;
-use crate::admin::{AdminError, ExitCode};
 use crate::control::common::Context;
 use crate::control::runtime;
-use crate::host::atomic_file;
-use crate::host::bounded;
-use crate::host::threads::spawn_awaited;
 
 /// A job that has not resumed this long after its hold ended has probably crashed, and no longer
 /// makes later jobs fail.

@@ -6,16 +6,16 @@
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use repl_cluster::admin::{AdminError, ExitCode};
+use repl_cluster::host::bounded;
+use repl_cluster::node::attached::MOUNT_ROLE_FILE;
+use repl_cluster::node::pacemaker;
 use replicator::io::AdminCommand;
 use replicator::types::Epoch;
 use replicator::view::{DiskState, Role};
 
-use crate::admin::{AdminError, ExitCode};
 use crate::control::common::Context;
 use crate::control::common::deadlines::deadline_in;
-use crate::host::bounded;
-use crate::node::attached::MOUNT_ROLE_FILE;
-use crate::node::pacemaker;
 
 fn file(cx: &Context) -> PathBuf {
     cx.node().run_dir.join("last-term")
@@ -73,7 +73,7 @@ pub(super) async fn resume(cx: &Context, timeout_ms: u64) -> Result<(), AdminErr
     let result = cx.execute(AdminCommand::Resume { after, deadline }).await;
     match &result {
         Ok(()) => {
-            let done = Ok(crate::admin::protocol::Response::DONE);
+            let done = Ok(repl_cluster::admin::protocol::Response::DONE);
             (cx.history).record_command("promote (for a waiting device)".to_owned(), &done);
         }
         Err(error) if error.code == ExitCode::OtherPrimary => forget(cx),

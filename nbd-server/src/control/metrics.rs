@@ -15,7 +15,8 @@ mod undo;
 use std::io::{self, Write};
 use std::time::Duration;
 
-use crate::channel::Stream;
+use data_path::channel::Stream;
+
 use crate::control::common::limits::{Slot, Slots};
 use crate::control::runtime::{self, Socket};
 

@@ -73,10 +73,6 @@ mod testing;
 mod tests;
 
 pub use self::common::limits::{
-    ADMIN_CONNECTIONS_MAX, FILES_MIN, NBD_CONNECTIONS_MAX, NBD_NEGOTIATING_MAX,
-    REMOTE_CONNECTIONS_MAX,
+    ADMIN_CONNECTIONS_MAX, NBD_CONNECTIONS_MAX, NBD_NEGOTIATING_MAX, REMOTE_CONNECTIONS_MAX,
 };
-pub use self::daemon::ControlError;
-#[allow(deprecated)]
-pub use crate::compat::control::{run, serve, serve_process};
-pub use crate::node::listen::{ListenError, Listeners};
+pub use self::daemon::{ControlError, serve};

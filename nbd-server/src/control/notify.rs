@@ -13,9 +13,9 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use repl_cluster::admin::{Health, Report, faults};
 use tokio::sync::Notify as Wakener;
 
-use crate::admin::{Health, Report, faults};
 use crate::control::common::news::{Recovery, Sample};
 use crate::control::common::{Context, programs};
 use crate::control::runtime;
@@ -345,7 +345,7 @@ mod tests {
         bench.run(async {
             runtime::spawn(run(
                 Rc::clone(&bench.cx),
-                || crate::admin::tests::example().into(),
+                || crate::fixtures::example().into(),
                 || None,
                 async || None,
             ));
@@ -355,14 +355,14 @@ mod tests {
 
     #[test]
     fn the_command_gets_the_codes_that_lower_the_health_and_only_a_former_health_that_differs() {
-        use crate::admin::{Code, Finding, Severity};
+        use repl_cluster::admin::{Code, Finding, Severity};
         let findings = [
             (Code::NotifyFailed, Severity::Notice),
             (Code::DiskHangs, Severity::Down),
             (Code::DiskFull, Severity::Degraded),
         ];
         let findings = findings.map(|(code, severity)| Finding::new(code, severity, "x", ""));
-        let status = Report::merge(crate::admin::tests::example(), findings.into());
+        let status = Report::merge(crate::fixtures::example(), findings.into());
         let message = Message::of_node(Some(Health::Down), &status);
         assert_eq!(message.sentence, "pbx on pbx-a is down: x; x");
         assert!(

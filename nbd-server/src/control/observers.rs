@@ -6,14 +6,15 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use crate::admin::facts::{Facts, Seen};
-use crate::admin::service::ServiceReport;
-use crate::config::NodeRole;
+use repl_cluster::admin::facts::{Facts, Seen};
+use repl_cluster::admin::service::ServiceReport;
+use repl_cluster::config::NodeRole;
+use repl_cluster::host::threads::lock;
+use repl_cluster::host::ticks::tick;
+use repl_cluster::node::observers::{self, NOT_YET, Observer};
+
 use crate::control::common::Context;
 use crate::control::runtime;
-use crate::host::threads::lock;
-use crate::host::ticks::tick;
-use crate::node::observers::{self, NOT_YET, Observer};
 
 #[derive(Debug)]
 pub(super) struct Observers {
@@ -85,8 +86,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::admin::facts::encode;
-    use crate::admin::facts::topics::{NOT_ENABLED, SHARES};
+    use repl_cluster::admin::facts::encode;
+    use repl_cluster::admin::facts::topics::{NOT_ENABLED, SHARES};
 
     #[test]
     fn an_observer_that_hangs_leaves_its_fact_unknown_and_the_others_current() {

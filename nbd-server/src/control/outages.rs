@@ -9,17 +9,16 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use repl_cluster::admin::bounded_line;
+use repl_cluster::admin::impairment::PLANNED_KEY;
+use repl_cluster::admin::service::{CallShare, Outage, Remedy, ReturnedCalls};
+use repl_cluster::host::{bounded, durable};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
-use crate::admin::bounded_line;
-use crate::admin::impairment::PLANNED_KEY;
-use crate::admin::service::{CallShare, Outage, Remedy, ReturnedCalls};
 use crate::control::common::news::{Ending, Recovery, Totals};
 use crate::control::common::{Context, resource_event};
 use crate::control::runtime;
-use crate::host::bounded;
-use crate::host::durable;
 
 /// The most outages that are read from one report, and that wait for the notify command.
 const OUTAGES_MAX: usize = 32;

@@ -6,7 +6,7 @@
 //!
 //! A [`Query`] is answered, but starts no replication.
 //! Nodes use queries to diagnose connections (`queries`). After a status query, the connection
-//! carries the admin protocol ([`crate::admin::remote`]).
+//! carries the admin protocol ([`repl_cluster::admin::remote`]).
 
 mod accept;
 mod bursts;
@@ -32,6 +32,13 @@ use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use data_path::channel::{Stream, ToData};
+use data_path::reactor::tcp_info::TcpInfo;
+use repl_cluster::admin::hello::{self, Purpose, Query, WrongAddress};
+use repl_cluster::admin::path_faults;
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::host::send_queues::SocketId;
+use repl_cluster::host::waiting::WaitingRoom;
 use replicator::io::{AdminCommand, DropReason};
 use replicator::types::{Epoch, NODES_MAX, NodeId};
 use replicator::wire::hello::{HELLO_BYTES, Hello, HelloError};
@@ -40,16 +47,9 @@ use tokio::sync::Notify;
 use self::link::{Ends, Link};
 use self::monitor::Proven;
 use self::paths::Route;
-use crate::admin::hello::{self, Purpose, Query, WrongAddress};
-use crate::admin::path_faults;
-use crate::channel::{Stream, ToData};
-use crate::config::{Config, Node, NodeRole};
 use crate::control::common::{Context, LinkState, Party, Trust};
 use crate::control::packets;
 use crate::control::runtime::{self, Socket};
-use crate::host::send_queues::SocketId;
-use crate::host::waiting::WaitingRoom;
-use crate::reactor::tcp_info::TcpInfo;
 
 /// The most connections that have not identified themselves yet.
 const UNIDENTIFIED_MAX: u32 = 32;

@@ -6,18 +6,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use replicator::internal::undo::{Catalogue, PointError, RingId, Tables, UndoView, UnixMs};
+use data_path::channel::Snapshot;
+use repl_cluster::admin::points::{Closest, Listing, Offer, READ_TIMEOUT, Ring, Wanted, entries};
+use repl_cluster::host::worker::Worker;
+use repl_cluster::node::points::Files;
+use repl_cluster::node::rewind::Names;
+use repl_cluster::node::rewind::trail::{self, Progress};
+use replicator::meta::bookmark::UnixMs;
+use replicator::undo::catalogue::{Catalogue, PointError, Tables};
+use replicator::undo::driver::UndoView;
+use replicator::undo::geometry::RingId;
 use replicator::write_lease::LeaseNumber;
 use tokio::sync::Mutex;
 use tokio::task::AbortHandle;
 
-use crate::admin::points::{Closest, Listing, Offer, READ_TIMEOUT, Ring, Wanted, entries};
-use crate::channel::Snapshot;
 use crate::control::common::Context;
-use crate::host::worker::Worker;
-use crate::node::points::Files;
-use crate::node::rewind::Names;
-use crate::node::rewind::trail::{self, Progress};
 
 /// The shortest pause between two looks at an unfinished rewind.
 const REWIND_PAUSE: Duration = Duration::from_millis(250);

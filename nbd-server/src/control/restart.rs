@@ -1,4 +1,4 @@
-//! The control thread's two halves of a restart in place (see [`crate::restart`]).
+//! The control thread's two halves of a restart in place (see [`repl_cluster::restart`]).
 //!
 //! The old program starts the standby, gets the reservation, writes `RUN_DIR/restart`, and drains.
 //! A failure before the drain changes nothing. The new program finds the file, promotes itself,
@@ -10,24 +10,24 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use data_path::channel::{Command, Snapshot, ToData};
+use data_path::reactor::exec::FatalSignals;
+use repl_cluster::admin::{AdminError, ExitCode, RestartStatus};
+use repl_cluster::config::{Config, OnNoQuorum};
+use repl_cluster::host::clock::now_ms;
+use repl_cluster::node::attached::devices_without_holder;
+use repl_cluster::restart::{
+    self, Handover, Process, RESERVATION_MS_MAX, Readiness, Restart, Restarted, Standby,
+};
 use replicator::reservation::ReservationView;
 use replicator::types::Time;
 use replicator::view::{Role, Suspended};
 use replicator::write_lease::WRITE_LEASE_LEVEL;
 use tokio::sync::{Notify, watch};
 
-use crate::admin::{AdminError, ExitCode, RestartStatus};
-use crate::channel::{Command, Snapshot, ToData};
-use crate::config::{Config, OnNoQuorum};
 use crate::control::common::deadlines::{deadline_in, time_until};
 use crate::control::common::{ANSWER_TIMEOUT, Context, next_start, stopping};
 use crate::control::runtime;
-use crate::host::clock::now_ms;
-use crate::node::attached::devices_without_holder;
-use crate::reactor::exec::FatalSignals;
-use crate::restart::{
-    self, Handover, Process, RESERVATION_MS_MAX, Readiness, Restart, Restarted, Standby,
-};
 
 /// The shortest reservation. A restart needs about a second.
 const RESERVATION_MS_MIN: u32 = 1000;

@@ -19,18 +19,18 @@ use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::pin::Pin;
 
+use data_path::channel::Stream;
 use nix::sys::socket::{MsgFlags, send, setsockopt, sockopt};
+use repl_cluster::tls::identity::Presented;
+use repl_cluster::tls::records::RECORD_BYTES_MAX;
+use repl_cluster::tls::{Channel, Encryption, Handshake, RecordError};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::net::TcpSocket;
 use tokio::sync::oneshot;
 
 use self::direct::Direct;
 use self::engine::{Executor, Transport};
-use super::packets::packet_bytes;
-use crate::channel::Stream;
-use crate::tls::identity::Presented;
-use crate::tls::records::RECORD_BYTES_MAX;
-use crate::tls::{Channel, Encryption, Handshake, RecordError};
+use repl_cluster::host::net::packet_bytes;
 
 /// The idle time before the first TCP keepalive probe.
 const KEEP_IDLE_SECONDS: u32 = 30;

@@ -14,6 +14,15 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use data_path::channel::Snapshot;
+use repl_cluster::admin::{
+    Finding, LostBlocks, Status, VerifyCounts, VerifyFinding, VerifyResult, VerifyRun,
+    VerifyStatus, timestamp,
+};
+use repl_cluster::config::{Config, NodeRole};
+use repl_cluster::host::threads::{lock, spawn};
+use repl_cluster::host::ticks::tick;
+use repl_cluster::host::{atomic_file, bounded};
 use replicator::io::AdminCommand;
 use replicator::meta::volumes::Volumes;
 use replicator::types::NODES_MAX;
@@ -22,17 +31,7 @@ use replicator::wire::frame::Verified;
 use serde::{Deserialize, Serialize};
 
 use self::adopted::FirstRun;
-use crate::admin::{
-    Finding, LostBlocks, Status, VerifyCounts, VerifyFinding, VerifyResult, VerifyRun,
-    VerifyStatus, timestamp,
-};
-use crate::channel::Snapshot;
-use crate::config::{Config, NodeRole};
 use crate::control::common::{Context, percent};
-use crate::host::atomic_file;
-use crate::host::bounded;
-use crate::host::threads::{lock, spawn};
-use crate::host::ticks::tick;
 
 /// How often to check whether a verification is due.
 const TICK: Duration = Duration::from_secs(1);

@@ -12,13 +12,13 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use data_path::channel::Snapshot;
+use repl_cluster::config;
+use repl_cluster::host::clock::now as boottime;
 use replicator::types::Time;
 use replicator::view::Role;
 
-use crate::channel::Snapshot;
-use crate::config;
 use crate::control::common::Context;
-use crate::host::clock::now as boottime;
 
 /// How often to check a node that cannot serve.
 const TICK: Duration = Duration::from_millis(100);
@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn clients_are_refused_and_disconnected_only_while_the_lease_is_over() {
         let bench = Bench::new(2);
-        let mut config = crate::config::Config::clone(&bench.cx.config());
+        let mut config = repl_cluster::config::Config::clone(&bench.cx.config());
         config.policy.disconnect_clients_after_ms = 1;
         bench.cx.set_config(config.into());
         bench
@@ -242,7 +242,7 @@ mod tests {
 
     #[test]
     fn the_watchdog_is_disarmed_only_if_the_node_is_well_at_the_end() {
-        let site = crate::config::testing::Site::new("a");
+        let site = crate::fixtures::Site::new("a");
         let config = config::Watchdog {
             device: site.path("watchdog"),
             after: FEED,

@@ -1,4 +1,4 @@
-//! Relays the state of the `[failover]` service and planned moves ([`crate::admin::service`]), and
+//! Relays the state of the `[failover]` service and planned moves ([`repl_cluster::admin::service`]), and
 //! reports a failed service or a missing `replctl auto-failover` as findings. [`register`] stores
 //! the operator's orders.
 
@@ -10,18 +10,19 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::admin::feed::OBSERVERS_WAIT;
-use crate::admin::finding::ServiceState;
-use crate::admin::offer::Task;
-use crate::admin::placement::Reach;
-use crate::admin::service::{Move, ServiceReport, ServiceRequest, ServiceView};
-use crate::admin::{
+use repl_cluster::admin::feed::OBSERVERS_WAIT;
+use repl_cluster::admin::finding::ServiceState;
+use repl_cluster::admin::offer::Task;
+use repl_cluster::admin::placement::Reach;
+use repl_cluster::admin::service::{Move, ServiceReport, ServiceRequest, ServiceView};
+use repl_cluster::admin::{
     AdminError, ExitCode, Finding, Role, Severity, Status, faults, networks, provider,
 };
-use crate::config::NodeRole;
+use repl_cluster::config::NodeRole;
+use repl_cluster::host::threads::lock;
+
 use crate::control::common::Context;
 use crate::control::runtime;
-use crate::host::threads::lock;
 use register::Register;
 use served::Served;
 
@@ -398,14 +399,14 @@ fn severity(has_run: bool, serves: bool, absent_for: Duration) -> Severity {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::Connection;
+    use repl_cluster::admin::Connection;
 
     const LIFETIME: Duration = Duration::from_secs(100);
 
     #[test]
     fn a_report_ends_with_its_connection_and_a_move_needs_a_data_node() {
         let service = Service::new(&crate::control::testing::Bench::new(2).cx);
-        let answer = |request| service.answer(request, crate::admin::tests::example);
+        let answer = |request| service.answer(request, crate::fixtures::example);
         answer(ServiceRequest::Report(ServiceReport::default())).unwrap();
         service.withdraw_report();
         assert_eq!(answer(ServiceRequest::Show).unwrap().report, None);
@@ -444,7 +445,7 @@ mod tests {
     #[test]
     fn a_move_begins_only_in_its_own_term_and_with_a_connected_target() {
         let check = |change: fn(&mut Status)| {
-            let mut status = crate::admin::tests::example();
+            let mut status = crate::fixtures::example();
             change(&mut status);
             Service::check_begin(&Move::new("pbx-b", 3), &status).is_ok()
         };
@@ -481,7 +482,7 @@ mod tests {
                 ..ServiceReport::default()
             };
             service
-                .answer(ServiceRequest::Report(report), crate::admin::tests::example)
+                .answer(ServiceRequest::Report(report), crate::fixtures::example)
                 .unwrap();
         };
         bench.cx.findings.set(
@@ -490,7 +491,7 @@ mod tests {
         );
         report(Some("exit status: 1"));
         let later = Instant::now() + REPORT_LIFETIME;
-        assert_eq!(bench.codes(), [crate::admin::Code::ServiceFailed]);
+        assert_eq!(bench.codes(), [repl_cluster::admin::Code::ServiceFailed]);
         assert_eq!(lock(&service.state).view(later).report, None);
         assert_eq!(bench.cx.findings.current(later), []);
         report(Some("exit status: 1"));
@@ -500,7 +501,7 @@ mod tests {
 
     #[test]
     fn a_silenced_service_is_not_reported_as_failing_and_hides_no_impairment() {
-        use crate::admin::Code::{ServiceImpaired, ServiceSilenced};
+        use repl_cluster::admin::Code::{ServiceImpaired, ServiceSilenced};
         let bench = crate::control::testing::Bench::new(2);
         let report = ServiceRequest::Report(ServiceReport {
             is_silenced: true,
@@ -509,7 +510,7 @@ mod tests {
             ..ServiceReport::default()
         });
         Service::new(&bench.cx)
-            .answer(report, crate::admin::tests::example)
+            .answer(report, crate::fixtures::example)
             .unwrap();
         assert_eq!(bench.codes(), [ServiceSilenced, ServiceImpaired]);
     }
@@ -539,7 +540,7 @@ mod tests {
 
     #[test]
     fn a_knock_is_announced_only_to_peers_and_any_other_change_to_all() {
-        use crate::admin::offer::{Knocks, OfferReport};
+        use repl_cluster::admin::offer::{Knocks, OfferReport};
         let bench = crate::control::testing::Bench::new(2);
         let service = Service::new(&bench.cx);
         for (version, source_port, expected) in [
@@ -562,9 +563,7 @@ mod tests {
                 offer,
                 ..ServiceReport::default()
             });
-            service
-                .answer(request, crate::admin::tests::example)
-                .unwrap();
+            service.answer(request, crate::fixtures::example).unwrap();
             assert_eq!(watchers.map(|own| own.has_changed().unwrap()), expected);
         }
     }

@@ -17,17 +17,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use data_path::channel::Stream;
+use data_path::reactor::priority;
+use repl_cluster::admin::{faults, path_faults};
+use repl_cluster::config::{MetricsListen, Node};
+use repl_cluster::host::clock;
+use repl_cluster::host::cpu_budget::{self, CpuBudget};
+use repl_cluster::node::listen::{self, ListenError, Listener, Listeners};
 use tokio::sync::mpsc;
 
-use crate::admin::{faults, path_faults};
-use crate::channel::Stream;
-use crate::config::{MetricsListen, Node};
 use crate::control::common::Context;
 use crate::control::runtime::{self, Task};
-use crate::host::clock;
-use crate::host::cpu_budget::{self, CpuBudget};
-use crate::node::listen::{self, ListenError, Listener, Listeners};
-use crate::reactor::priority;
 
 /// How often the files are checked after a change. `replctl` waits several periods for a missing
 /// socket.

@@ -7,14 +7,15 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::admin::catalogue::mounts;
-use crate::admin::file_system::FileSystem;
-use crate::admin::{Finding, Role, Severity, load};
+use repl_cluster::admin::catalogue::mounts;
+use repl_cluster::admin::file_system::FileSystem;
+use repl_cluster::admin::{Finding, Role, Severity, load};
+use repl_cluster::host::clock::now_ms;
+use repl_cluster::host::threads::lock;
+use repl_cluster::node::attached::space::{Meter, Mounted};
+use repl_cluster::node::attached::{UsedDevice, freeze, watched_devices};
+
 use crate::control::common::{Probes, Subject};
-use crate::host::clock::now_ms;
-use crate::host::threads::lock;
-use crate::node::attached::space::{Meter, Mounted};
-use crate::node::attached::{UsedDevice, freeze, watched_devices};
 
 /// How often the file systems are measured.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -41,7 +42,7 @@ impl Space {
     /// Starts the periodic measurement. No client may have been served yet.
     pub(super) fn watch(&self, probes: &Probes) {
         let latest = Arc::clone(&self.0);
-        let (mut meter, mut warned, started_ms) = (Meter::new(), BTreeMap::new(), now_ms());
+        let (mut meter, mut warned, started_ms) = (Meter::default(), BTreeMap::new(), now_ms());
         let mut freezes = BTreeMap::new();
         let mut look = move |subject: &Subject| -> io::Result<Vec<Finding>> {
             let only_volume = subject.status.volumes.first().map_or("", |v| &v.name);

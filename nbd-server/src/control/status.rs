@@ -6,24 +6,24 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use replicator::meta::volumes::VolumeRecord;
-use replicator::types::{NODES_MAX, Time, VolumeId};
-use replicator::view;
-
-use crate::admin::{
+use data_path::channel::Snapshot;
+use repl_cluster::admin::{
     Connection, EarlyStatus, HANGS_AFTER_MS, Health, IntegrityStatus, JournalStatus, Limits,
     MemoryStatus, PeerStatus, Replication, SeqStatus, Status, Suspended, VerifyStatus,
     VolumeStatus,
 };
-use crate::channel::Snapshot;
-use crate::config::{Config, Node, NodeRole, Volume};
+use repl_cluster::config::{Config, Node, NodeRole, Volume};
+use repl_cluster::host::clock::now as boottime;
+use repl_cluster::host::ticks::tick;
+use repl_cluster::tls::files::Expiry;
+use replicator::meta::volumes::VolumeRecord;
+use replicator::types::{NODES_MAX, Time, VolumeId};
+use replicator::view;
+
 use crate::control::common::limits::{
     ADMIN_CONNECTIONS_MAX, NBD_CONNECTIONS_MAX, NBD_NEGOTIATING_MAX, REMOTE_CONNECTIONS_MAX,
 };
 use crate::control::common::{Context, LinkState, percent};
-use crate::host::clock::now as boottime;
-use crate::host::ticks::tick;
-use crate::tls::files::Expiry;
 
 /// How often the progress of resyncs is sampled while nothing else changes.
 const TICK: Duration = Duration::from_secs(1);
@@ -372,7 +372,7 @@ mod tests {
             is_fencing: true,
             closed_addresses: Vec::new(),
             expiry: None,
-            verify: crate::admin::tests::example().verify,
+            verify: crate::fixtures::example().verify,
             nbd_negotiating: 0,
             admin_connections: 0,
             remote_connections: 0,
@@ -473,7 +473,7 @@ mod tests {
 
     #[test]
     fn the_later_of_the_own_and_the_granted_lease_is_shown_up_to_twice_its_length() {
-        let config = crate::config::testing::Site::new("a").config;
+        let config = crate::fixtures::Site::new("a").config;
         let left = |(own, granted)| {
             let mut view = view::View::default();
             (view.lease_until, view.heard_lease_until) = (Time(own), Time(granted));

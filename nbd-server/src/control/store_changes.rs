@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::config::DEFAULT_FILE;
+use repl_cluster::config::DEFAULT_FILE;
+use repl_cluster::host::ticks::tick;
+
 use crate::control::common::Context;
-use crate::host::ticks::tick;
 
 /// How often to poll for changes that send no notification.
 const TICK: Duration = Duration::from_secs(5);

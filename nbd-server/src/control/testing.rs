@@ -6,19 +6,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use data_path::channel::{self, Command, DataEnd, Snapshot, ToData};
+use repl_cluster::admin::{AdminError, Code, EventKind};
+use repl_cluster::config::Config;
+use repl_cluster::host::clock::now as boottime;
+use repl_cluster::node::history::{self, Writer};
+use repl_cluster::tls::identity::Identity;
+use repl_cluster::tls::secret::Secret;
 use replicator::types::NodeId;
 use replicator::view::{ConnectionState, Membership, PeerView, Role};
 
 use super::common::{Context, Subject, resource_event};
 use super::runtime::Runtime;
-use crate::admin::{AdminError, Code, EventKind};
-use crate::channel::{self, Command, DataEnd, Snapshot, ToData};
-use crate::config::Config;
-use crate::config::testing::Site;
-use crate::host::clock::now as boottime;
-use crate::node::history::{self, Writer};
-use crate::tls::identity::Identity;
-use crate::tls::secret::Secret;
+use crate::fixtures::Site;
 
 pub(super) const WAIT: Duration = Duration::from_secs(30);
 
@@ -82,7 +82,7 @@ impl Bench {
     /// Returns the input of a periodic check, with the status of a healthy Primary.
     pub(super) fn subject(&self) -> Subject {
         let (config, node) = (self.cx.config(), self.cx.node());
-        let mut status = crate::admin::tests::example();
+        let mut status = crate::fixtures::example();
         (status.node, status.primary) = ("a".into(), Some("a".into()));
         status.peers[0].name = "b".into();
         Subject {

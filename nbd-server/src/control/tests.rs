@@ -21,10 +21,21 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use data_path::channel::meters::Meters;
+use data_path::channel::{
+    self, Admission, AnswerSender, Command, Snapshot, Stream, ToControl, ToData,
+};
+use data_path::nbd::Terms;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::{
     KeepAlive, TcpKeepCount, TcpKeepIdle, TcpKeepInterval, TcpUserTimeout,
 };
+use repl_cluster::admin::client::{Client, status};
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::{AdminError, Connection, ExitCode, LINE_BYTES_MAX};
+use repl_cluster::config::{Config, NodeRole};
+use repl_cluster::host::clock::now as boottime;
+use repl_cluster::tls::identity::Identity;
 use replicator::io::{AdminCommand, DropReason};
 use replicator::meta::config::Name;
 use replicator::meta::volumes::VolumeRecord;
@@ -35,16 +46,9 @@ use replicator::wire::numbers::NodeList;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
+use super::ControlError;
 use super::daemon::serve;
-use super::{ControlError, Listeners};
-use crate::admin::client::{Client, status};
-use crate::admin::{AdminError, Connection, ExitCode, LINE_BYTES_MAX, Request, Response};
-use crate::channel::meters::Meters;
-use crate::channel::{self, Admission, AnswerSender, Command, Snapshot, Stream, ToControl, ToData};
-use crate::config::{Config, NodeRole};
-use crate::host::clock::now as boottime;
-use crate::nbd::Terms;
-use crate::tls::identity::Identity;
+use repl_cluster::node::listen::Listeners;
 
 const WAIT: Duration = Duration::from_secs(30);
 
@@ -102,7 +106,7 @@ impl Daemon {
     }
 
     fn call(&self, request: &Request) -> Response {
-        self.client().call(request).unwrap()
+        self.client().request(request).unwrap()
     }
 
     fn error(&self, request: &Request) -> (ExitCode, String) {
@@ -270,7 +274,7 @@ fn status_names_the_disk_that_is_at_fault_and_the_remedy() {
         let Response::Status(status) = daemon.call(&Request::Status) else {
             panic!()
         };
-        (status.health, status.health_reason)
+        (status.health, status.health_reason.clone())
     };
     // A Primary with a hung disk continues on the other nodes' disks.
     let (health, reason) = told(|snapshot| {
@@ -322,7 +326,7 @@ fn commands_are_forwarded_and_their_refusals_come_back() {
     let asking = std::thread::spawn(move || {
         let mut client = Client::connect(&socket).unwrap();
         client
-            .call(&Request::Promote {
+            .request(&Request::Promote {
                 timeout_ms: 1234,
                 force: false,
             })
@@ -368,7 +372,7 @@ fn a_disconnect_that_loses_the_quorum_has_a_notice() {
     let asking = std::thread::spawn(move || {
         Client::connect(&socket)
             .unwrap()
-            .call(&Request::Disconnect {
+            .request(&Request::Disconnect {
                 peer: "b".to_owned(),
             })
     });
@@ -377,6 +381,7 @@ fn a_disconnect_that_loses_the_quorum_has_a_notice() {
     answer.send(Ok(())).unwrap();
     let Response::Done {
         notice: Some(notice),
+        ..
     } = asking.join().unwrap().unwrap()
     else {
         panic!()
@@ -408,24 +413,24 @@ fn events_begin_with_the_current_state() {
     let dir = TempDir::new().unwrap();
     let daemon = Daemon::start(&config(&dir, 1), 0);
     let mut client = daemon.client();
-    client.send(&Request::Events).unwrap();
+    client.submit(&Request::Events).unwrap();
     for what in ["exists resource pbx", "exists volume db"] {
-        let Response::Event(event) = client.next(Some(WAIT)).unwrap() else {
+        let Response::Event(event) = client.receive(Some(WAIT)).unwrap() else {
             panic!()
         };
         assert!(event.to_string().contains(what), "{event}");
     }
     daemon.publish(|snapshot| snapshot.view.role = Role::Primary);
-    let Response::Event(event) = client.next(Some(WAIT)).unwrap() else {
+    let Response::Event(event) = client.receive(Some(WAIT)).unwrap() else {
         panic!()
     };
     assert_eq!(event.changes["role"], "Primary");
 
     let mut watch = daemon.client();
-    watch.send(&Request::Watch).unwrap();
+    watch.submit(&Request::Watch).unwrap();
     for _ in 0..2 {
         assert!(matches!(
-            watch.next(Some(WAIT)).unwrap(),
+            watch.receive(Some(WAIT)).unwrap(),
             Response::Status(_)
         ));
     }
@@ -438,13 +443,13 @@ fn news_come_at_once_then_at_a_change_or_at_the_limit() {
 }
 
 fn follow_news(omits_repeats: bool) {
-    use crate::admin::protocol::{Request, Response};
-    use crate::admin::service::ServiceRequest;
+    use repl_cluster::admin::protocol::{Request, Response};
+    use repl_cluster::admin::service::ServiceRequest;
     let dir = TempDir::new().unwrap();
     let daemon = Daemon::start(&config(&dir, 2), 0);
     let mut client = daemon.client();
     if omits_repeats {
-        let report = crate::admin::feed::status(&mut client).unwrap();
+        let report = repl_cluster::admin::feed::status(&mut client).unwrap();
         client.omit_repeats(&report).unwrap();
     }
     let mut next = |limit_ms| {
@@ -485,7 +490,7 @@ fn a_second_daemon_does_not_take_the_sockets() {
     assert!(error.contains("another program listens"), "{error}");
     drop(daemon);
     // A daemon that does not accept connections yet also owns its socket.
-    let starting = crate::host::unix::tests::full(&other.admin_socket());
+    let starting = crate::fixtures::full(&other.admin_socket());
     let error = Listeners::bind(&other).unwrap_err().to_string();
     assert!(error.contains("another program listens"), "{error}");
     drop(starting);

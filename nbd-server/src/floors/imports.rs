@@ -22,7 +22,9 @@ fn read(dir: &Path, parent: &[String], all: &mut Vec<(Name, Name)>) {
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         let stem = path.file_stem().unwrap().display().to_string();
-        if stem.starts_with("test") || ["lib", "main", "bin", "floors"].contains(&stem.as_str()) {
+        if stem.starts_with("test")
+            || ["lib", "main", "bin", "floors", "fixtures"].contains(&stem.as_str())
+        {
             continue;
         }
         let mut module = parent.to_vec();
@@ -39,10 +41,9 @@ fn read(dir: &Path, parent: &[String], all: &mut Vec<(Name, Name)>) {
 /// Returns the paths in the text of `module` that begin with `crate` or `super`.
 fn names_in(text: &str, module: &[String]) -> Vec<Name> {
     let lines = text.lines().map(str::trim);
-    // A released path needs its re-export.
     let code = lines
         .take_while(|line| !line.ends_with("mod tests {"))
-        .filter(|line| !line.starts_with("//") && !line.starts_with("pub use crate::compat::"));
+        .filter(|line| !line.starts_with("//"));
     let code = Vec::from_iter(code).join(" ").replace("pub(in ", "pub(in_");
     let (mut names, mut rest) = (Vec::new(), code.as_str());
     while let Some(at) = rest.find(|c: char| c.is_alphabetic()) {

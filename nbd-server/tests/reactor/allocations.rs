@@ -7,20 +7,21 @@ use std::os::unix::net::UnixStream;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use crate::support::{Behaviour, Node, VOLUME_BYTES};
+use data_path::channel::{ToData, UndoParams};
+use data_path::nbd::protocol::CommandFlags;
+use data_path::nbd::wire::request;
+use data_path::nbd::{Cookie, Headers, SIMPLE_REPLY_BYTES, Terms};
 use data_path::reactor::counting_allocator::{Counting, allocations, count_this_thread};
-use nbd_server::admin::client::Client;
-use nbd_server::admin::lease;
-use nbd_server::internal::channel::{ToData, UndoParams};
-use nbd_server::internal::config::UNDO_BYTES_MIN;
-use nbd_server::nbd::client::claim;
-use nbd_server::nbd::protocol::CommandFlags;
-use nbd_server::nbd::wire::request;
-use nbd_server::nbd::{Cookie, Headers, SIMPLE_REPLY_BYTES, Terms};
-use replicator::internal::undo::UndoView;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::lease;
+use repl_cluster::config::limits::UNDO_BYTES_MIN;
+use repl_cluster::nbd_client::claim;
 use replicator::io::AdminCommand;
 use replicator::types::NodeId;
+use replicator::undo::driver::UndoView;
 use replicator::view::{ConnectionState, Health, PeerView};
+
+use crate::support::{Behaviour, Node, VOLUME_BYTES};
 
 /// Serializes the tests, because they share the allocation counter.
 static SERIAL: Mutex<()> = Mutex::new(());

@@ -3,10 +3,11 @@
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 
+use data_path::nbd::protocol::CommandFlags;
+use data_path::nbd::wire::request;
+use data_path::nbd::{Cookie, Headers, Terms};
+
 use crate::support::{Behaviour, Node, VOLUME_BYTES};
-use nbd_server::nbd::protocol::CommandFlags;
-use nbd_server::nbd::wire::request;
-use nbd_server::nbd::{Cookie, Headers, Terms};
 
 const READ: u16 = 0;
 const WRITE: u16 = 1;

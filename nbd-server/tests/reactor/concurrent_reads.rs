@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 
-use crate::support::{Behaviour, Node, VOLUME_BYTES};
-use nbd_server::nbd::protocol::CommandFlags;
-use nbd_server::nbd::wire::request;
-use nbd_server::nbd::{Cookie, Headers, SIMPLE_REPLY_BYTES, Terms};
+use data_path::nbd::protocol::CommandFlags;
+use data_path::nbd::wire::request;
+use data_path::nbd::{Cookie, Headers, SIMPLE_REPLY_BYTES, Terms};
 use replicator::io::AdminCommand;
+
+use crate::support::{Behaviour, Node, VOLUME_BYTES};
 
 const READ: u16 = 0;
 const WRITE: u16 = 1;

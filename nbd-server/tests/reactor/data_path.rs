@@ -4,16 +4,17 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
-use crate::support::{Behaviour, Node, VOLUME_BYTES};
-use nbd_server::admin::ExitCode;
-use nbd_server::internal::channel::ToControl;
-use nbd_server::nbd::protocol::CommandFlags;
-use nbd_server::nbd::wire::request;
-use nbd_server::nbd::{Cookie, SIMPLE_REPLY_BYTES};
-use nbd_server::reactor::client::JOBS_MAX;
+use data_path::channel::ToControl;
+use data_path::nbd::protocol::CommandFlags;
+use data_path::nbd::wire::request;
+use data_path::nbd::{Cookie, SIMPLE_REPLY_BYTES};
+use data_path::reactor::client::JOBS_MAX;
+use repl_cluster::admin::ExitCode;
 use replicator::io::AdminCommand;
 use replicator::types::*;
 use replicator::wire::frame::{FRAME_BYTES_MAX, Frame, encode};
+
+use crate::support::{Behaviour, Node, VOLUME_BYTES};
 
 const READ: u16 = 0;
 const WRITE: u16 = 1;

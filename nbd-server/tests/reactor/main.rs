@@ -8,5 +8,4 @@ mod chunks;
 mod concurrent_reads;
 mod data_path;
 mod memory;
-mod released;
 mod support;

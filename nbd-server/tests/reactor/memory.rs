@@ -4,14 +4,15 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
+use data_path::channel::Snapshot;
+use data_path::nbd::protocol::CommandFlags;
+use data_path::nbd::wire::request;
+use data_path::nbd::{Cookie, SIMPLE_REPLY_BYTES};
+use data_path::reactor::CLIENTS_MAX;
+use replicator::io::AdminCommand;
+
 use crate::concurrent_reads::{KINDS, PipelinedClient};
 use crate::support::Node;
-use nbd_server::internal::channel::Snapshot;
-use nbd_server::nbd::protocol::CommandFlags;
-use nbd_server::nbd::wire::request;
-use nbd_server::nbd::{Cookie, SIMPLE_REPLY_BYTES};
-use nbd_server::reactor::CLIENTS_MAX;
-use replicator::io::AdminCommand;
 
 const READ: u16 = 0;
 const WRITE: u16 = 1;

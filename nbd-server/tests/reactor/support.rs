@@ -8,22 +8,22 @@ use std::path::Path;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use nbd_server::admin::AdminError;
-use nbd_server::config::Config;
-use nbd_server::control::Listeners;
-use nbd_server::internal::channel::{
+use data_path::channel::{
     self, Admission, Command, ControlEnd, DataHandle, Snapshot, Stream, ToControl, ToData,
 };
-use nbd_server::internal::control_thread::serve;
-use nbd_server::internal::data_thread::{Params, start};
-use nbd_server::nbd::Terms;
-use nbd_server::reactor::Ground;
-use nbd_server::reactor::backing_files::BackingFiles;
-use nbd_server::reactor::engine::{self, Core};
-use nbd_server::reactor::holes::Cover;
-use nbd_server::reactor::pool::{Pool, PoolBuffer};
-use nbd_server::reactor::record::Recorder;
-use nbd_server::reactor::ring::RingError;
+use data_path::nbd::Terms;
+use data_path::reactor::Ground;
+use data_path::reactor::backing_files::BackingFiles;
+use data_path::reactor::engine::{self, Core};
+use data_path::reactor::holes::Cover;
+use data_path::reactor::launch::{Params, start};
+use data_path::reactor::pool::{Pool, PoolBuffer};
+use data_path::reactor::record::Recorder;
+use data_path::reactor::ring::RingError;
+use nbd_server::control::serve;
+use repl_cluster::admin::AdminError;
+use repl_cluster::config::Config;
+use repl_cluster::node::listen::Listeners;
 use replicator::io::*;
 use replicator::memory::{Buffer, Memory, Purpose};
 use replicator::meta::config::Name;

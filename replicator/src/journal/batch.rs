@@ -12,7 +12,7 @@
 //! chains the batches together. A payload CRC is seeded with the volume and block number, so a
 //! misdirected block fails verification.
 
-pub(crate) mod labels;
+pub mod labels;
 
 use arrayvec::ArrayVec;
 
@@ -385,8 +385,7 @@ impl Descriptor {
         self.kind == Kind::Volumes && !self.is_write_leases() && !self.is_bookmark()
     }
 
-    /// Returns whether the record is a bookmark. This method is no interface.
-    #[doc(hidden)]
+    /// Returns whether the record is a bookmark.
     #[must_use]
     pub fn is_bookmark(&self) -> bool {
         self.kind == Kind::Volumes && self.block == BOOKMARK_BLOCK

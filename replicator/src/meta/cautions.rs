@@ -1,6 +1,4 @@
 //! The durable reasons to doubt a vote or a history (protocol D6, X2 and X3).
-//!
-//! This module is no interface: its items may change in any version.
 
 use crate::layout::Place;
 use crate::types::*;

@@ -1,7 +1,7 @@
 //! A node's durable state besides its log: identity, promises, membership and floors.
 
-pub(crate) mod bookmark;
-pub(crate) mod cautions;
+pub mod bookmark;
+pub mod cautions;
 pub mod config;
 pub mod fences;
 pub mod label;

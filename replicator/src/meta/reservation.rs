@@ -5,7 +5,6 @@ use crate::reservation::RESERVATION_MS_MAX;
 /// A reservation as a voter stores it. It has no point in time, because the clock does not survive
 /// a reboot: a voter counts the entire duration from its own start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct StoredReservation {
     /// The CRC32 of the holder's name.
     pub holder_crc: u32,

@@ -185,12 +185,10 @@ pub struct Superblock {
     pub write_leases: WriteLeases,
     /// The reservation that this node keeps (protocol R2).
     pub reservation: Option<StoredReservation>,
-    /// The reasons to doubt a vote or this history. This field is no interface.
-    #[doc(hidden)]
+    /// The reasons to doubt a vote or this history.
     pub cautions: Cautions,
     /// Whether the undo file has followed every change of the stores (protocol U6). A version
-    /// without undo clears it with its first write. This field is no interface.
-    #[doc(hidden)]
+    /// without undo clears it with its first write.
     pub has_undo: bool,
 }
 

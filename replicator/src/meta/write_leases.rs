@@ -13,7 +13,6 @@ const MARK_MASK: u16 = (1 << 14) - 1;
 
 /// The state of one slot of the table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub enum LeaseState {
     /// The lease is over, or the slot never had one.
     #[default]
@@ -211,7 +210,6 @@ impl WriteLeases {
 
 /// A table of write leases, and the record from which it is known to hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct WriteLeasesAt {
     /// The record that introduced the table, or a later one if that is not known.
     pub at: Seq,

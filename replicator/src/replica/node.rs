@@ -176,7 +176,6 @@ struct Lifecycle {
 
 impl<M: Memory> Replica<M> {
     /// Handles one event. Never fails and never blocks.
-    #[doc(hidden)]
     pub fn on_event<'a>(&mut self, now: Time, event: impl Into<Event<'a, M::Buffer>>) {
         self.env.advance_time(now);
         let event = event.into();

@@ -4,7 +4,6 @@ use std::fmt;
 
 words! {
     /// What is wrong with a node: the code behind its health reason.
-    #[non_exhaustive]
     Ailment {
         /// The node has stopped working after an error of its disks.
         Failed = "failed",

@@ -705,7 +705,7 @@ impl SumTable {
 
 mod contents;
 mod digest;
-pub(crate) mod lacking;
+pub mod lacking;
 mod page;
 mod regions;
 mod residency;

@@ -162,8 +162,7 @@ pub struct Fence {
     pub marks: FenceMarks,
     /// A message about a reservation. Sent only to nodes of feature level 2 or higher.
     pub reservation: Option<ReservationNote>,
-    /// A message about a vote, in place of one about a reservation. This field is no interface.
-    #[doc(hidden)]
+    /// A message about a vote, in place of one about a reservation.
     pub vote: Option<VoteNote>,
 }
 
@@ -445,11 +444,11 @@ pub enum FrameError {
     Field,
 }
 
-pub(crate) mod codec;
+pub mod codec;
 mod compare;
 mod reservation;
 mod resync;
 #[cfg(test)]
 mod tests;
 mod verify;
-pub(crate) mod vote;
+pub mod vote;

@@ -109,7 +109,6 @@ impl Place<Option<Reason>> for RefusalAt {
 
 /// Why a hello is not accepted.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum HelloError {
     /// The magic number is wrong.
     #[error("the other end is not a repld node; check the addresses in the config")]

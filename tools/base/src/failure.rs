@@ -2,10 +2,10 @@
 
 mod create;
 
-use nbd_server::admin::client::ClientError;
-use nbd_server::admin::{AdminError, ExitCode};
-use nbd_server::config::ConfigError;
-use nbd_server::internal::admin::Response;
+use repl_cluster::admin::client::ClientError;
+use repl_cluster::admin::protocol::Response;
+use repl_cluster::admin::{AdminError, ExitCode};
+use repl_cluster::config::ConfigError;
 
 pub use create::CreateError;
 
@@ -29,7 +29,6 @@ macro_rules! bail {
 
 /// The reason why a verb failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Failure {
     /// The command line is invalid.
     #[error("{0}; see replctl --help")]

@@ -6,21 +6,20 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::Severity;
-use nbd_server::config::{Config, Node, Volume, WithoutRoom, size};
-use nbd_server::inspect::{Inspection, Kind, inspect};
-use nbd_server::internal::admin::Problem;
-use nbd_server::lock::User;
-use nbd_server::mounts;
-use nbd_server::reactor::file::{DirectFile, OpenError, syncs_writes};
-use nbd_server::stores::{Devices, is_store_unlocated, rename_hint, space};
+use data_path::reactor::file::{DirectFile, OpenError, syncs_writes};
 use nix::errno::Errno;
 use nix::sys::statvfs::statvfs;
-use repl_base::nodes::on_disk;
-use repl_base::nodes::on_disk::Disk;
+use repl_base::nodes::on_disk::{self, Disk};
 use repl_base::system::host::probe_direct_io;
 use repl_base::ui::explain::Code;
 use repl_base::ui::status::bytes;
+use repl_cluster::admin::Severity;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::{Config, Node, Volume, WithoutRoom, size};
+use repl_cluster::host::inspect::{Inspection, Kind, inspect};
+use repl_cluster::host::lock::User;
+use repl_cluster::node::mounts;
+use repl_cluster::node::stores::{Devices, is_store_unlocated, rename_hint, space};
 use repl_volume::create::{self, CreateError};
 use replicator::meta::superblock::META_BYTES;
 use replicator::meta::volumes::VolumeRecord;
@@ -138,7 +137,7 @@ pub(super) fn open_data_dir(node: &Node) -> Option<Problem> {
     let mode = node.data_dir.metadata().ok()?.permissions().mode();
     let dir = node.data_dir.display().to_string();
     let seen = format!("every user can change the files in {dir}");
-    let remedy = format!("run chmod 700 {}", nbd_server::shell::quoted(&dir));
+    let remedy = format!("run chmod 700 {}", repl_cluster::host::shell::quoted(&dir));
     (mode & 0o002 != 0).then(|| Problem::warning(Code::BadDirectory, seen).fix(remedy))
 }
 

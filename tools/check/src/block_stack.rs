@@ -5,10 +5,10 @@ use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::host::mount_table::{self, Mount};
-use nbd_server::mounts;
 use nix::sys::stat::{major, minor};
 use repl_base::system::paths::paths_in;
+use repl_cluster::host::mount_table::{self, Mount};
+use repl_cluster::node::mounts;
 
 /// The types of cryptsetup's mappings that encrypt. `VERITY`, `INTEGRITY` and `SUBDEV` do not.
 const CIPHER_TYPES: [&str; 6] = ["LUKS1", "LUKS2", "PLAIN", "LOOPAES", "TCRYPT", "BITLK"];
@@ -93,7 +93,7 @@ impl Stacks {
             return vec![Medium::Unknown];
         }
         let read = |name: &str| {
-            let text = nbd_server::lossy::read(device.join(name)).ok()?;
+            let text = repl_cluster::host::lossy::read(device.join(name)).ok()?;
             Some(text.trim_end_matches('\n').to_owned())
         };
         if read("dm/uuid").is_some_and(|uuid| is_cipher(&uuid)) {

@@ -1,9 +1,11 @@
 //! The verdict's causes, so that `check` and `status --all` agree. They are warnings, because this
 //! node can run in spite of them.
 
-use nbd_server::admin::{Code, Report, Severity};
-use nbd_server::internal::admin::{Cause, Problem, facts};
 use repl_base::nodes::queries::judge;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::verdict::rules;
+use repl_cluster::admin::{Cause, Code, Report, Severity};
+use repl_cluster::node::observers::observe;
 
 use crate::host::{Host, Outcome};
 
@@ -24,11 +26,11 @@ pub(super) fn differences(host: &Host<'_>) -> Vec<Problem> {
     let (config, node, replies) = (host.config, host.node, host.replies());
     let verdict = judge(config, replies);
     let differences = if own_report(host).is_none() && host.is_data() {
-        let facts = &facts::observe(config, node);
+        let facts = &observe(config, node);
         let reports = replies.iter().flatten();
-        let others = reports.filter_map(|report| facts::Host::of(config, report));
-        let all = Vec::from_iter(others.chain([facts::Host { node, facts }]));
-        facts::compare(config, &all, verdict.serves.as_deref())
+        let others = reports.filter_map(|report| rules::Host::of(config, report));
+        let all = Vec::from_iter(others.chain([rules::Host { node, facts }]));
+        rules::compare(config, &all, verdict.serves.as_deref())
     } else {
         verdict.differences.clone()
     };

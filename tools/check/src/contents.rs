@@ -3,11 +3,11 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use nbd_server::config::Volume;
-use nbd_server::internal::admin::Problem;
-use nbd_server::stores;
 use repl_base::nodes::on_disk::Disk;
 use repl_base::ui::explain::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::Volume;
+use repl_cluster::node::stores;
 use replicator::recover::{RecoverError, recover};
 
 use crate::host::{Host, Outcome};

@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::host::mount_table;
-use nbd_server::mounts;
 use repl_base::nodes::on_disk;
 use repl_base::system::paths::text_or_empty;
 use repl_base::ui::explain::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::mount_table;
+use repl_cluster::node::mounts;
 
 use crate::block_stack::{Medium, Stacks};
 use crate::host::{Host, Outcome, is_data_node};
@@ -148,7 +148,7 @@ fn originals(config: &Config, stacks: &Stacks) -> Vec<Place> {
 mod tests {
     use std::fs;
 
-    use nbd_server::internal::config::{ServiceConfig, VolumeMount};
+    use repl_cluster::config::service::{ServiceConfig, VolumeMount};
 
     use super::*;
     use repl_testing::Site;

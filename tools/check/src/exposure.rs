@@ -1,9 +1,9 @@
 //! Checks that this host cannot use the stores without `repld`.
 
-use nbd_server::admin::Code;
-use nbd_server::internal::admin::Problem;
-use nbd_server::shell::quoted;
 use repl_base::Failure;
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::host::shell::quoted;
 use repl_volume::hiding::{Store, fstab};
 
 use crate::host::{Host, Outcome};

@@ -3,13 +3,13 @@
 use std::cell::OnceCell;
 use std::net::SocketAddr;
 
-use nbd_server::admin::{Code, Report};
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::ServiceConfig;
-use nbd_server::running::Running;
 use repl_base::Failure;
 use repl_base::nodes::queries::Reply;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::{Code, Report};
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::node::running::Running;
 use repl_volume::hiding::Survey;
 
 /// The description of something that is in order, or a problem.

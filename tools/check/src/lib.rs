@@ -6,8 +6,6 @@
 //!
 //! Only this workspace uses this crate. Nothing here is an interface.
 
-#![allow(missing_docs)]
-
 mod backing_files;
 mod block_stack;
 mod cluster;
@@ -30,11 +28,11 @@ mod undo;
 
 use std::io::IsTerminal;
 
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::Problem;
 use repl_base::Failure;
 use repl_base::nodes::on_disk::is_running;
 use repl_base::ui::output::{is_brief, print, readable};
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::{Config, Node};
 
 pub use backing_files::free_bytes;
 pub use encryption::loses_encryption;
@@ -110,7 +108,7 @@ pub fn before_taking_disks(config: &Config, node: &Node) -> Result<(), Failure> 
 
 /// Refuses a set-up on a host that a hypervisor's snapshot would hang.
 pub fn refuse_hanging_snapshots(node: &Node) -> Result<(), Failure> {
-    let problem = snapshots::check(node, nbd_server::internal::admin::Problem::failure);
+    let problem = snapshots::check(node, repl_cluster::admin::problem::Problem::failure);
     problem.map_or(Ok(()), |problem| Err(Failure::Failed(problem.to_string())))
 }
 

@@ -1,15 +1,14 @@
 //! Checks the I/O engine, the available memory and this process's resource limits.
 
-use nbd_server::config::Config;
-use nbd_server::control::FILES_MIN;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::channel::IoEngine;
-use nbd_server::reactor::ring::Ring;
-use nbd_server::reactor::{OPERATIONS_MAX, available_bytes, data_path_bytes};
-use nbd_server::startup;
+use data_path::channel::IoEngine;
+use data_path::reactor::ring::Ring;
+use data_path::reactor::{OPERATIONS_MAX, available_bytes, data_path_bytes};
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
 use repl_base::ui::explain::Code;
 use repl_base::ui::status::bytes;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::Config;
+use repl_cluster::startup::{self, FILES_MIN};
 use replicator::store::sums;
 
 use crate::host::{Host, Outcome};

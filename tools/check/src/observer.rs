@@ -1,8 +1,8 @@
 //! The columns of the table of observers, and the loop over its rows.
 
-use nbd_server::admin::Code;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::ServiceConfig;
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::service::ServiceConfig;
 
 use crate::host::{Host, Outcome};
 
@@ -125,7 +125,7 @@ impl<T: Found> Found for Result<Vec<T>, Problem> {
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::admin::{Finding, Report, Severity};
+    use repl_cluster::admin::{Finding, Report, Severity};
 
     use super::Stage::{Access, Daemon, Files};
     use super::User::{Check, Init};
@@ -142,7 +142,7 @@ mod tests {
         ];
         let site = repl_testing::Site::new("a");
         let _repld = site.mock_repld();
-        let status = nbd_server::admin::client::status_of(site.node()).unwrap();
+        let status = repl_cluster::admin::client::status_of(site.node()).unwrap();
         let hangs = Finding::new(Code::DiskHangs, Severity::Down, "", "");
         for (user, findings, expected) in [
             (Check, vec![], "first disk later"),

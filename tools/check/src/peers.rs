@@ -14,21 +14,21 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use nix::sys::socket::{setsockopt, sockopt};
-use socket2::{Domain, Socket, Type};
-
-use nbd_server::admin::client::{Client, status_of};
-use nbd_server::admin::remote::{GreetError, exchange, greet, least_timeout, unreachable};
-use nbd_server::admin::{Membership, PeerStatus, Report, Severity};
-use nbd_server::config::{Config, MetricsListen, Node};
-use nbd_server::control::packets::packet_bytes;
-use nbd_server::internal::admin::hello::{self, Query};
-use nbd_server::internal::admin::{LastHost, Problem, Silence, SilenceKind, feed};
 use repl_base::nodes::on_disk;
 use repl_base::nodes::queries::{ask_each, is_connected};
 use repl_base::ui::explain::Code;
 use repl_base::ui::status::bytes;
+use repl_cluster::admin::client::{Client, status_of};
+use repl_cluster::admin::hello::{self, Query};
+use repl_cluster::admin::last_host::LastHost;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::remote::{GreetError, exchange, greet, least_timeout, unreachable};
+use repl_cluster::admin::{Membership, PeerStatus, Report, Severity, Silence, SilenceKind, feed};
+use repl_cluster::config::{Config, MetricsListen, Node};
+use repl_cluster::host::net::packet_bytes;
 use replicator::wire::hello::{Hello, HelloError};
 use replicator::wire::numbers::NodeList;
+use socket2::{Domain, Socket, Type};
 
 use crate::host::{Host, Outcome, is_data_node};
 
@@ -126,7 +126,7 @@ pub(super) fn own_addresses(&Host { node, .. }: &Host<'_>) -> Vec<Outcome> {
 /// Checks that an address belongs to this host and is free.
 fn own(key: &str, address: SocketAddr, severity: Severity) -> Outcome {
     // This does not listen, so a `repld` that starts meanwhile can still bind to the address.
-    let Err(error) = nbd_server::internal::host::net::bind(address) else {
+    let Err(error) = repl_cluster::host::net::bind(address) else {
         return Ok(format!("{key} {address} belongs to this host and is free"));
     };
     let bad = |why: &str| {
@@ -341,7 +341,7 @@ fn connect_with(address: SocketAddr, packet_bytes: u32) -> io::Result<TcpStream>
 mod tests {
     use std::net::TcpListener;
 
-    use nbd_server::internal::host::net;
+    use repl_cluster::host::net;
 
     use repl_testing::assert_contains;
 

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use nbd_server::admin::Code;
-use nbd_server::internal::admin::Problem;
 use repl_base::system::paths::text_or_empty;
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
 
 /// `docs/guides/install.md` states these two requirements.
 const LINUX_MIN: (u32, u32) = (6, 1);

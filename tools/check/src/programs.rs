@@ -5,11 +5,11 @@
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
-use nbd_server::admin::Code;
-use nbd_server::config::Service;
-use nbd_server::internal::admin::Problem;
-use nbd_server::startup;
 use repl_base::system::systemd;
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::Service;
+use repl_cluster::startup;
 
 use crate::host::{Host, Outcome};
 
@@ -53,7 +53,7 @@ pub(super) fn failover(host: &Host<'_>) -> Option<Outcome> {
 
 /// Checks that a program exists and is executable.
 fn program(path: &Path, key: &str) -> Outcome {
-    match nbd_server::program::check(path) {
+    match repl_cluster::host::program::check(path) {
         Ok(()) => Ok(format!("{} can be run", path.display())),
         Err(cause) => Err(Problem::failure(
             Code::NoProgram,
@@ -66,8 +66,8 @@ fn program(path: &Path, key: &str) -> Outcome {
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
-    use nbd_server::admin::Severity;
-    use nbd_server::config::Config;
+    use repl_cluster::admin::Severity;
+    use repl_cluster::config::Config;
 
     use super::*;
 

@@ -1,20 +1,20 @@
 //! The health of this node's running `repld`, so that `check` and `status` agree.
 
-use nbd_server::admin::client::{ClientError, report_of};
-use nbd_server::admin::{Finding, Health, Report, Severity};
-use nbd_server::attached::{UsedDevice, used_devices};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::Problem;
 use repl_base::system::processes;
 use repl_base::system::systemd::{self, Property};
 use repl_base::ui::explain::Code;
+use repl_cluster::admin::client::{ClientError, report_of};
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::{Finding, Health, Report, Severity};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::node::attached::{UsedDevice, used_devices};
 
 use crate::host::{Host, Outcome};
 
 /// Returns the report of `repld`, or `None` if it is not running. `Err` means that it hangs.
 pub(super) fn report(config: &Config, node: &Node) -> Result<Option<Report>, Problem> {
     let name = &node.name;
-    let pid = nbd_server::running::find(&config.file, name).map(|daemon| daemon.pid);
+    let pid = repl_cluster::node::running::find(&config.file, name).map(|daemon| daemon.pid);
     if let Some(pid) = pid.filter(|pid| is_stopped(*pid)) {
         let seen = format!("repld on {name} is stopped by a signal");
         let remedy = format!("run kill -CONT {pid}");

@@ -1,9 +1,9 @@
 //! Formats the results of the checks.
 
-use nbd_server::internal::admin::Problem;
 use repl_base::text;
 use repl_base::ui::explain;
 use repl_base::ui::output::{counted, readable};
+use repl_cluster::admin::problem::Problem;
 
 use crate::host::Line;
 
@@ -73,7 +73,7 @@ fn shown(line: &Line) -> String {
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::admin::Code;
+    use repl_cluster::admin::Code;
 
     use super::*;
 

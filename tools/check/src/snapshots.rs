@@ -8,13 +8,13 @@
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
-use nbd_server::admin::Code;
-use nbd_server::bounded;
-use nbd_server::config::{Node, NodeRole};
-use nbd_server::internal::admin::Problem;
-use nbd_server::shell::quoted;
 use repl_base::system::processes;
 use repl_base::ui::help::MANUAL_DIR;
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::{Node, NodeRole};
+use repl_cluster::host::bounded;
+use repl_cluster::host::shell::quoted;
 
 /// The process of Hyper-V's agent on Debian, Ubuntu and SUSE, and on RHEL.
 const HYPER_V_AGENTS: [&str; 2] = ["hv_vss_daemon", "hypervvssd"];

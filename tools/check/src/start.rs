@@ -1,16 +1,16 @@
 //! Checks that the next start of `repld` works: the role, the systemd unit's sandbox, and settings
 //! that were changed while the daemon runs.
 
-use nbd_server::admin::client::{Client, as_it_runs, status_of};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::changed_sections;
-use nbd_server::running::{self, Running};
-use nbd_server::sandbox::Sandbox;
-use nbd_server::startup::{self, Daemon};
 use repl_base::nodes::on_disk;
 use repl_base::ui::explain::Code;
 use repl_base::ui::output::counted;
+use repl_cluster::admin::client::{Client, as_it_runs, status_of};
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::compare::changed_sections;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::node::running::{self, Running};
+use repl_cluster::node::sandbox::Sandbox;
+use repl_cluster::startup::{self, Daemon};
 
 use crate::host::{Host, Outcome};
 

@@ -3,12 +3,12 @@
 use std::os::unix::fs::PermissionsExt;
 use std::time::SystemTime;
 
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::Problem;
-use nbd_server::tls::identity::{Identity, IdentityError, replctl, secrets};
-use nbd_server::tls::issued::replaces_secret;
 use repl_base::nodes::{private_files, witness_secret};
 use repl_base::ui::explain::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::tls::identity::{Identity, IdentityError, replctl, secrets};
+use repl_cluster::tls::issued::replaces_secret;
 
 use crate::host::Outcome;
 
@@ -94,7 +94,9 @@ mod tests {
         let file = site.path("pbx.secret");
         std::fs::write(
             &file,
-            nbd_server::tls::secret::Secret::generate().unwrap().text(),
+            repl_cluster::tls::secret::Secret::generate()
+                .unwrap()
+                .text(),
         )
         .unwrap();
         for (mode, is_open) in [(0o600, false), (0o640, true), (0o604, true)] {

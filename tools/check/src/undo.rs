@@ -2,16 +2,16 @@
 
 use std::path::Path;
 
-use nbd_server::config::size;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::UndoFile;
-use nbd_server::startup::keeping_points;
 use repl_base::nodes::on_disk;
 use repl_base::ui::explain::Code;
 use repl_base::ui::when::Clock;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::size;
+use repl_cluster::config::undo::UndoFile;
+use repl_cluster::startup::keeping_points;
 use repl_volume::undo::local;
 use repl_volume::undo::sizing::size_to_survive;
-use replicator::internal::undo::survivable_bytes;
+use replicator::undo::geometry::survivable_bytes;
 
 use crate::host::{Host, Outcome};
 

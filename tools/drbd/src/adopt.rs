@@ -3,16 +3,16 @@
 use std::io;
 use std::time::Duration;
 
-use nbd_server::admin::{Code, Report};
-use nbd_server::config::size;
-use nbd_server::internal::migration::Step;
-use nbd_server::tls::identity::{Identity, replctl};
 use repl_base::Failure;
 use repl_base::nodes::room::{Need, Survey};
 use repl_base::procedure::refused;
 use repl_base::system::drbd::sector_bytes;
 use repl_base::system::programs::within;
 use repl_base::ui::output::print;
+use repl_cluster::admin::{Code, Report};
+use repl_cluster::config::size;
+use repl_cluster::node::migration::Step;
+use repl_cluster::tls::identity::{Identity, replctl};
 use repl_volume::create::{self, Contents, CreateError};
 
 use super::migration::Migration;

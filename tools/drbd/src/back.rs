@@ -1,15 +1,15 @@
 //! `replctl drbd switch-back`: returns the service to DRBD, from any step before the admission of
 //! a second data node.
 
-use nbd_server::admin::client::status_of;
-use nbd_server::admin::{Membership, Role};
-use nbd_server::internal::admin::Request;
-use nbd_server::internal::migration::{Step, copies, has_second_copy};
-use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::nodes::send::send;
 use repl_base::procedure::{refused, unchanged};
 use repl_base::ui::output::print;
+use repl_cluster::admin::client::status_of;
+use repl_cluster::admin::protocol::Request;
+use repl_cluster::admin::{Membership, Role};
+use repl_cluster::node::migration::{Step, copies, has_second_copy};
+use repl_cluster::tls::identity::replctl;
 use repl_volume::attach;
 
 use super::migration::{Actions, Migration};

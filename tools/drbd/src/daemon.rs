@@ -5,10 +5,6 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use nbd_server::admin::Role;
-use nbd_server::admin::client::{Client, status_of};
-use nbd_server::internal::admin::Request;
-use nbd_server::internal::host::child;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use repl_base::Failure;
@@ -16,6 +12,10 @@ use repl_base::nodes::on_disk::is_running;
 use repl_base::nodes::send::send;
 use repl_base::system::programs::{ANSWER, output, within};
 use repl_base::system::systemd::{self, unit_is};
+use repl_cluster::admin::Role;
+use repl_cluster::admin::client::{Client, status_of};
+use repl_cluster::admin::protocol::Request;
+use repl_cluster::host::child;
 
 use super::migration::Migration;
 use super::service;

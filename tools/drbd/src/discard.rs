@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use nbd_server::internal::migration::Step;
 use repl_base::Failure;
 use repl_base::procedure::refused;
 use repl_base::system::drbd::Peer;
 use repl_base::system::programs::{UNLIMITED, poll, within};
 use repl_base::ui::output::print;
+use repl_cluster::node::migration::Step;
 
 use super::metadata::{self, Generations};
 use super::migration::Migration;

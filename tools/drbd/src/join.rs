@@ -1,17 +1,18 @@
 //! `replctl drbd join`: gives up this host's DRBD copy for this cluster.
 
-use nbd_server::internal::migration::Step;
 use repl_base::Failure;
 use repl_base::procedure::{refused, unchanged};
 use repl_base::ui::output::print;
+use repl_cluster::node::migration::Step;
 use repl_pacemaker::cibadmin::Cib;
 use repl_pacemaker::from_drbd::has_drbd;
 use repl_volume::create::Contents;
 
 use super::metadata::Generations;
 use super::migration::Migration;
+use super::starters;
 use super::starters::boot::{self, BootUnits};
-use super::{Confirm, JoinArgs, Loss, adopt, daemon, starters};
+use super::{Confirm, JoinArgs, Loss, adopt, daemon};
 
 pub(super) fn join(
     migration: &mut Migration<'_>,

@@ -8,8 +8,6 @@
 //!
 //! Only this workspace uses this crate. Nothing here is an interface.
 
-#![allow(missing_docs)]
-
 #[macro_use]
 extern crate repl_base;
 
@@ -36,9 +34,9 @@ mod tests;
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use nbd_server::config::{Config, Node, NodeRole};
 use repl_base::Failure;
 use repl_base::system::drbd::{Disk, Resource, State};
+use repl_cluster::config::{Config, Node, NodeRole};
 
 use self::migration::Migration;
 use self::record::Record;

@@ -4,10 +4,10 @@ mod geometry;
 mod newest;
 mod place;
 
-use nbd_server::admin::client::status_of;
-use nbd_server::config::Node;
 use repl_base::Failure;
 use repl_base::system::drbd::drbdadm;
+use repl_cluster::admin::client::status_of;
+use repl_cluster::config::Node;
 
 pub(super) use self::geometry::Geometry;
 pub(super) use self::newest::{Checked, Newest, create_blank, new_uuid};

@@ -4,20 +4,19 @@ mod actions;
 
 use std::fs::File;
 
-use nbd_server::admin::client::Client;
-use nbd_server::admin::{Membership, Report};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::{SilenceKind, primary_among};
-use nbd_server::internal::host::durable;
-use nbd_server::internal::host::lock_file;
-use nbd_server::internal::migration::Step;
-use nbd_server::shell::quoted;
-use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::nodes::queries::{ask_each, other_hosts, reports_of};
 use repl_base::procedure::unchanged;
 use repl_base::system::drbd::{Host, drbdadm};
 use repl_base::system::programs::change;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::primary::primary_among;
+use repl_cluster::admin::{Membership, Report, SilenceKind};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::shell::quoted;
+use repl_cluster::host::{durable, lock_file};
+use repl_cluster::node::migration::Step;
+use repl_cluster::tls::identity::replctl;
 
 pub(super) use self::actions::Actions;
 use super::metadata::Place;

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::shell::quoted;
 use repl_base::system::systemd;
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::host::shell::quoted;
 
 use super::migration::Migration;
 use super::record::Record;

@@ -8,8 +8,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use nbd_server::config::{DEFAULT_FILE, Node, NodeRole};
-use nbd_server::{atomic_file, lossy};
 use repl_base::Failure;
 use repl_base::system::drbd::sector_bytes;
 use repl_base::system::host::host_name;
@@ -18,6 +16,8 @@ use repl_base::system::programs::{ANSWER, ask, change, within};
 use repl_base::system::systemd;
 use repl_base::system::tree::cannot;
 use repl_base::ui::output::print;
+use repl_cluster::config::{DEFAULT_FILE, Node, NodeRole};
+use repl_cluster::host::{atomic_file, lossy};
 use repl_pacemaker::cib::{self, node_named};
 use repl_pacemaker::cibadmin::{CIB_FILE, Cib, temporary, xml_of};
 use repl_pacemaker::from_drbd::{self, Managed, Target, Volume};

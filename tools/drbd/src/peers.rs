@@ -3,14 +3,14 @@
 use std::net::TcpStream;
 use std::time::Duration;
 
-use nbd_server::admin::Role;
-use nbd_server::admin::client::status_of;
-use nbd_server::config::Node;
-use nbd_server::internal::migration::Step;
 use repl_base::Failure;
 use repl_base::nodes::queries::ask_each;
 use repl_base::system::drbd::{Host, Peer};
 use repl_base::system::programs::{change, poll};
+use repl_cluster::admin::Role;
+use repl_cluster::admin::client::status_of;
+use repl_cluster::config::Node;
+use repl_cluster::node::migration::Step;
 
 use super::migration::Migration;
 use super::{Resource, State};

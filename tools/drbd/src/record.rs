@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use nbd_server::atomic_file;
-use nbd_server::bounded;
-use nbd_server::config::Node;
-use nbd_server::internal::migration::{Progress, Step, finished_path, record_path};
 use repl_base::Failure;
+use repl_cluster::config::Node;
+use repl_cluster::host::{atomic_file, bounded};
+use repl_cluster::node::migration::{Progress, Step, finished_path, record_path};
 use serde::{Deserialize, Serialize};
 
 use super::metadata::Geometry;

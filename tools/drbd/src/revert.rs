@@ -2,16 +2,16 @@
 
 use std::io;
 
-use nbd_server::config::NodeRole;
-use nbd_server::internal::host::durable;
-use nbd_server::internal::migration::{Step, retired_meta_path};
-use nbd_server::lock::DataDirLock;
-use nbd_server::startup::superblock;
 use repl_base::Failure;
 use repl_base::nodes::on_disk::Disk;
 use repl_base::procedure::{refused, unchanged};
 use repl_base::system::programs::ask;
 use repl_base::ui::output::print;
+use repl_cluster::config::NodeRole;
+use repl_cluster::host::durable;
+use repl_cluster::host::lock::DataDirLock;
+use repl_cluster::node::migration::{Step, retired_meta_path};
+use repl_cluster::startup::superblock;
 use replicator::journal::scan::scan;
 use replicator::meta::superblock::Superblock;
 

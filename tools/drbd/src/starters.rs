@@ -10,13 +10,13 @@ pub(super) mod reactor;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use nbd_server::config::Node;
-use nbd_server::mounts::unescape;
-use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::system::paths::{below, paths_in, text_or_empty};
 use repl_base::system::systemd::{self, Property};
 use repl_base::system::tree::cannot;
+use repl_cluster::config::Node;
+use repl_cluster::host::shell::quoted;
+use repl_cluster::node::mounts::unescape;
 
 use super::Resource;
 use super::migration::{Actions, Migration};

@@ -2,15 +2,15 @@
 
 mod on_drbd;
 
-use nbd_server::admin::client::status_of;
-use nbd_server::admin::{AdminError, Code, ExitCode, Finding, Membership};
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::migration::{Progress, Step, is_admitted};
 use repl_base::Failure;
 use repl_base::nodes::queries::is_data_node;
 use repl_base::procedure::unchanged;
 use repl_base::ui::advice::shown_command;
 use repl_base::ui::output::print;
+use repl_cluster::admin::client::status_of;
+use repl_cluster::admin::{AdminError, Code, ExitCode, Finding, Membership};
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::node::migration::{Progress, Step, is_admitted};
 
 use self::on_drbd::Facts;
 use super::migration::other_reports;

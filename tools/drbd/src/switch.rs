@@ -3,25 +3,24 @@
 
 use std::time::Duration;
 
-use nbd_server::admin::client::status_of;
-use nbd_server::admin::{Connection, Membership, PeerStatus, Role, Status};
-use nbd_server::config::{Node, NodeRole};
-use nbd_server::internal::admin::Request;
-use nbd_server::internal::migration::{Step, are_all_admitted, copies, is_admitted, witness_start};
-use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::nodes::send::send;
 use repl_base::procedure::{refused, unchanged};
 use repl_base::system::programs::wait_until;
 use repl_base::ui::bar::Watcher;
 use repl_base::ui::output::print;
+use repl_cluster::admin::client::status_of;
+use repl_cluster::admin::protocol::Request;
+use repl_cluster::admin::{Connection, Membership, PeerStatus, Role, Status};
+use repl_cluster::config::{Node, NodeRole};
+use repl_cluster::node::migration::{Step, are_all_admitted, copies, is_admitted, witness_start};
+use repl_cluster::tls::identity::replctl;
 
 use super::migration::{Actions, Migration};
 use super::service::{self, Side};
+use super::starters;
 use super::starters::boot::{self, BootUnits};
-use super::{
-    State, SwitchArgs, adopt, back, daemon, other_hosts, pacemaker, peers, revert, role, starters,
-};
+use super::{State, SwitchArgs, adopt, back, daemon, other_hosts, pacemaker, peers, revert, role};
 
 /// The time-out of the first copy to a node.
 const ADMISSION_MS: u64 = 86_400_000;

@@ -14,13 +14,14 @@ use std::sync::{Arc, Mutex};
 use std::thread::Thread;
 use std::time::Duration;
 
-use nbd_server::config::Node;
-use nbd_server::internal::host::path_watch::PathWatch;
-use nbd_server::unix;
-use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
+use nix::sys::socket::getsockopt;
+use nix::sys::socket::sockopt::PeerCredentials;
 use repl_base::Failure;
 use repl_base::system::mutex::lock;
 use repl_base::system::{programs, step};
+use repl_cluster::config::Node;
+use repl_cluster::host::path_watch::PathWatch;
+use repl_cluster::host::unix;
 use repl_service::Clock;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -6,8 +6,8 @@
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use nbd_server::config::Node;
 use repl_base::system::step;
+use repl_cluster::config::Node;
 use repl_volume::attach;
 use supervisor::Moment;
 

@@ -3,15 +3,15 @@
 use std::thread::{JoinHandle, park_timeout};
 use std::time::Duration;
 
-use nbd_server::admin::Role;
-use nbd_server::admin::service::ServiceView;
-use nbd_server::config::{Config, Failover, Node, Service};
-use nbd_server::internal::admin::Request;
-use nbd_server::internal::admin::placement::{Attachments, Orders};
-use nbd_server::internal::host::priority;
+use data_path::reactor::priority;
 use repl_base::Failure;
 use repl_base::nodes::idle::IdleWait;
 use repl_base::system::{step, systemd};
+use repl_cluster::admin::Role;
+use repl_cluster::admin::placement::{Attachments, Orders};
+use repl_cluster::admin::protocol::Request;
+use repl_cluster::admin::service::ServiceView;
+use repl_cluster::config::{Config, Failover, Node, Service};
 use repl_service::{Clock, say};
 use supervisor::{Action, Cleanup, Kind, Moment, Observation, Run, Settings, Supervisor};
 
@@ -21,8 +21,7 @@ use super::gateway::Gateways;
 use super::leftovers::Leftovers;
 use super::managed::Managed;
 use super::news::{Asked, News};
-use super::observe;
-use super::observe::Answer;
+use super::observe::{self, Answer};
 use super::peers::{Answers, Peers};
 use super::provider::OpenCall;
 use super::replace::{State, Successor};
@@ -239,7 +238,7 @@ impl<'a> Driver<'a> {
             .reduce(Orders::merged)
         else {
             return Answers {
-                are_incomplete: answer.is_some_and(|answer| answer.status.service_state.is_some()),
+                are_incomplete: answer.is_some_and(|answer| answer.status.service.is_some()),
                 ..Answers::default()
             };
         };

@@ -6,14 +6,13 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::admin::placement::{Attachments, Reach};
-use nbd_server::internal::config::ServiceConfig;
-use nbd_server::internal::host::ticks;
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, setsockopt, socket, sockopt,
 };
-use repl_base::system::shortage;
-use repl_base::system::step;
+use repl_base::system::{shortage, step};
+use repl_cluster::admin::placement::{Attachments, Reach};
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::host::ticks;
 use zerocopy::network_endian::{U16, U32};
 
 use super::wake::Latest;

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nbd_server::config::Node;
+use repl_cluster::config::Node;
 use repl_service::{Clock, say};
 use repl_volume::attach::flush;
 use repl_volume::attach::leftovers::{self, FLUSH_TIMEOUT};

@@ -18,8 +18,6 @@
 //!
 //! Only this workspace uses this crate. Nothing here is an interface.
 
-#![allow(missing_docs)]
-
 mod command;
 mod control;
 mod declared;
@@ -45,11 +43,11 @@ use std::sync::atomic::Ordering;
 use std::thread::park_timeout;
 use std::time::Duration;
 
-use nbd_server::admin::client::as_it_runs;
-use nbd_server::config::{Config, Node, NodeRole};
 use repl_base::Failure;
 use repl_base::nodes::idle::IdleWait;
 use repl_base::system::signals;
+use repl_cluster::admin::client::as_it_runs;
+use repl_cluster::config::{Config, Node, NodeRole};
 use repl_service::Clock;
 use supervisor::Moment;
 

@@ -4,11 +4,11 @@ use std::io;
 use std::process::Command;
 use std::time::Duration;
 
-use nbd_server::admin::service::ServiceReport;
-use nbd_server::config::{Config, Failover, Node};
-use nbd_server::internal::admin::offer::Task;
-use nbd_server::internal::admin::placement::Attachments;
 use repl_base::system::step;
+use repl_cluster::admin::offer::Task;
+use repl_cluster::admin::placement::Attachments;
+use repl_cluster::admin::service::ServiceReport;
+use repl_cluster::config::{Config, Failover, Node};
 use repl_service::Clock;
 use supervisor::{Action, End, Exposure, Moment, ObservedService, Run};
 
@@ -180,7 +180,7 @@ fn observe_scripted(service: &mut Service) -> ObservedService {
 /// Thaws the file systems on the node's volumes, because neither a writer nor an unmount gets past a
 /// freeze. The thaw of any other file system fails.
 fn thaw(node: &Node) {
-    for point in nbd_server::internal::mounts::mount_points(node) {
+    for point in repl_cluster::node::attached::space::mount_points(node) {
         let mut thaw = std::process::Command::new("fsfreeze");
         thaw.arg("--unfreeze").arg(&point);
         if step::run(&mut thaw, Duration::MAX, &|| false).code == Some(0) {

@@ -19,12 +19,12 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::hardware::HardwareAddress;
-use nbd_server::internal::admin::placement::Attachments;
-use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::mutex::lock;
 use repl_base::system::step;
+use repl_cluster::admin::hardware::HardwareAddress;
+use repl_cluster::admin::placement::Attachments;
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::config::{Config, Node};
 use repl_service::filter::Filter;
 use repl_service::{Clock, groups, processes, say};
 use supervisor::Moment;

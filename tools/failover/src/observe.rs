@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nbd_server::admin::service::{self, ServiceView};
-use nbd_server::admin::{
-    Connection, DiskState, Membership, PeerStatus, Report, Role, Status, Suspended,
-};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::{fitness, offer, placement};
 use repl_base::nodes::queries::{has_current_disks, is_data_node};
+use repl_cluster::admin::service::{self, ServiceView};
+use repl_cluster::admin::verdict::fitness;
+use repl_cluster::admin::{
+    Connection, DiskState, Membership, PeerStatus, Report, Role, Status, Suspended, offer,
+    placement,
+};
+use repl_cluster::config::{Config, Node};
 use repl_service::Clock;
 use repl_service::pidfd::Process;
 use supervisor::{
@@ -185,7 +186,8 @@ pub(super) fn planned(view: &ServiceView) -> Option<Move> {
 /// Reads this node's reservation for `replctl restart`.
 pub(super) fn reservation(node: &Node) -> Option<Reservation> {
     let read_at_ms = millis(Moment::now().0);
-    let restart = nbd_server::restart::current(&node.run_dir).filter(|restart| restart.reserved)?;
+    let restart =
+        repl_cluster::restart::current(&node.run_dir).filter(|restart| restart.reserved)?;
     Some(Reservation {
         epoch: restart.epoch,
         until: Moment(Duration::from_millis(restart.reliable_until_ms(read_at_ms))),

@@ -6,15 +6,15 @@ use std::sync::{Arc, Mutex, Weak};
 use std::thread::Thread;
 use std::time::Duration;
 
-use nbd_server::admin::Status;
-use nbd_server::admin::client::{Client, ClientError};
-use nbd_server::admin::service::{ServiceReport, ServiceRequest, ServiceView};
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::placement::Orders;
-use nbd_server::internal::admin::{Request, Response};
 use repl_base::nodes::queries::is_connected;
 use repl_base::system::mutex::lock;
 use repl_base::system::step;
+use repl_cluster::admin::Status;
+use repl_cluster::admin::client::{Client, ClientError};
+use repl_cluster::admin::placement::Orders;
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::service::{ServiceReport, ServiceRequest, ServiceView};
+use repl_cluster::config::{Config, Node, NodeRole};
 use repl_service::Clock;
 use supervisor::Moment;
 
@@ -202,7 +202,7 @@ fn follow(
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::admin::Connection;
+    use repl_cluster::admin::Connection;
 
     use super::*;
 

@@ -5,9 +5,9 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use nbd_server::internal::config::Provider;
 use repl_base::system::mutex::lock;
 use repl_base::system::step::{self, Cancel};
+use repl_cluster::config::provider::Provider;
 use repl_service::Clock;
 use supervisor::{Call, Exposure, Moment, Owner, Reply};
 
@@ -35,7 +35,7 @@ pub fn run(provider: &Provider, call: Call, cancel: Cancel<'_>) -> Reply {
         Ok(_) if call == Call::Take => Reply::Accepted,
         Ok(output) => owner_in(&output),
         Err(why) => Reply::Failed(
-            nbd_server::program::check(&provider.program)
+            repl_cluster::host::program::check(&provider.program)
                 .err()
                 .unwrap_or(why),
         ),

@@ -10,11 +10,11 @@ use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use nbd_server::config::{Failover, Service};
-use nbd_server::internal::host::runner::Runner;
-use nbd_server::program::start_error;
 use nix::sys::signal::{SigSet, Signal};
 use repl_base::Failure;
+use repl_cluster::config::{Failover, Service};
+use repl_cluster::host::program::start_error;
+use repl_cluster::host::runner::Runner;
 use repl_service::say;
 use serde::{Deserialize, Serialize};
 use supervisor::Memory;

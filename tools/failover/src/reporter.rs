@@ -4,19 +4,19 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use nbd_server::admin::client::Client;
-use nbd_server::admin::service::{
-    CallCount, Outage, Phase, Remedy, ServiceReport, ServiceRequest, ServiceView,
-};
-use nbd_server::config::Node;
-use nbd_server::internal::admin::placement::{
-    Access, Attachments, Fitness, Orders, Reach, Route, Routing, Switch,
-};
-use nbd_server::internal::admin::{Request, Response};
-use nbd_server::internal::host::priority;
+use data_path::reactor::priority;
 use repl_base::Failure;
 use repl_base::system::mutex::lock;
 use repl_base::system::step;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::placement::{
+    Access, Attachments, Fitness, Orders, Reach, Route, Routing, Switch,
+};
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::service::{
+    CallCount, Outage, Phase, Remedy, ServiceReport, ServiceRequest, ServiceView,
+};
+use repl_cluster::config::Node;
 use repl_service::Clock;
 use supervisor::Moment;
 
@@ -117,12 +117,15 @@ pub(super) fn describe(
     gateway: Reach,
     networks: Attachments,
 ) -> ServiceReport {
-    let mut report = ServiceReport::default();
-    report.phase = match own.phase {
+    let phase = match own.phase {
         supervisor::Phase::Stopped => Phase::Stopped,
         supervisor::Phase::Starting => Phase::Starting,
         supervisor::Phase::Running => Phase::Running,
         supervisor::Phase::Stopping => Phase::Stopping,
+    };
+    let mut report = ServiceReport {
+        phase,
+        ..ServiceReport::default()
     };
     (report.failure, report.failures) = (own.failure.clone(), own.failures);
     report.trouble.clone_from(&own.trouble);
@@ -202,7 +205,7 @@ pub(super) fn millis(time: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::internal::admin::placement::Attachment;
+    use repl_cluster::admin::placement::Attachment;
 
     use super::*;
 

@@ -6,14 +6,14 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use nbd_server::config;
-use nbd_server::internal::host::child;
-use nbd_server::internal::host::priority;
-use nbd_server::program::start_error;
+use data_path::reactor::priority;
 use repl_base::system::processes;
 use repl_base::system::programs::ANSWER;
 use repl_base::system::systemd::SYSTEMCTL;
 use repl_base::system::systemd::bus::Stamp;
+use repl_cluster::config;
+use repl_cluster::host::child;
+use repl_cluster::host::program::start_error;
 use repl_service::Clock;
 use serde::{Deserialize, Serialize};
 use supervisor::Moment;
@@ -312,7 +312,7 @@ impl Service {
                 // With `#!/usr/bin/env` a missing interpreter shows only as exit code 127.
                 let cause = match &self.what {
                     config::Service::Command(path) if code == Some(127) => {
-                        nbd_server::program::check(path).err()
+                        repl_cluster::host::program::check(path).err()
                     }
                     _ => None,
                 };

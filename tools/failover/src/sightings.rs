@@ -6,13 +6,12 @@ use std::sync::{Arc, Mutex, Weak};
 use std::thread::Thread;
 use std::time::Duration;
 
+use data_path::reactor::priority;
 use repl_base::system::mutex::lock;
 use repl_base::system::step;
-
-use nbd_server::admin::client::Client;
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::{Request, Response};
-use nbd_server::internal::host::priority;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::config::{Config, Node};
 use supervisor::Sighting;
 
 /// The pause between two status requests to a peer.

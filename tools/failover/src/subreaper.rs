@@ -17,16 +17,15 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use nbd_server::early_start::Claim;
-use nbd_server::internal::host::child;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::prctl;
 use nix::sys::signal::Signal;
 use nix::sys::wait::{Id, WaitPidFlag, waitid, waitpid};
 use nix::unistd::Pid;
-use repl_base::system::descendants;
 use repl_base::system::owner::SUBREAPER_NAME;
-use repl_base::system::signals;
+use repl_base::system::{descendants, signals};
+use repl_cluster::host::child;
+use repl_cluster::host::early_start::Claim;
 use repl_volume::attach::flush;
 
 /// The subreaper's process name once it has killed the command, and only waits for its processes.

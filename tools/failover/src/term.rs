@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use nbd_server::admin::remote;
-use nbd_server::config::{Config, Node};
+use repl_cluster::admin::remote;
+use repl_cluster::config::{Config, Node};
 use repl_service::pidfd::Process;
 use repl_service::say;
 

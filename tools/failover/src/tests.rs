@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::thread::sleep;
 
-use nbd_server::admin::{Role, Status, to_line};
-use nbd_server::config::{Failover, Service};
-use nbd_server::internal::admin::{Request, Response};
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::{Role, Status, to_line};
+use repl_cluster::config::{Failover, Service};
 use supervisor::{NodeView, Phase};
 
 use super::*;
@@ -58,7 +58,7 @@ fn observed(config: &Config, change: impl FnOnce(&mut Status)) -> NodeView {
 
 #[test]
 fn nobody_is_promoted_without_a_majority_or_the_newest_data() {
-    use nbd_server::admin::{DiskState, Membership};
+    use repl_cluster::admin::{DiskState, Membership};
     let unfit: [fn(&mut Status); 10] = [
         |s| s.epoch = 0,
         |s| s.quorum = Some(false),
@@ -90,7 +90,7 @@ fn only_a_connected_data_node_that_could_be_promoted_is_waited_for() {
         eligible(observed(&config, |s| s.peers[1].fenced = Some(true))),
         0
     );
-    let dropped = Some(nbd_server::admin::Membership::Dropped);
+    let dropped = Some(repl_cluster::admin::Membership::Dropped);
     assert_eq!(
         eligible(observed(&config, |s| s.peers[1].membership = dropped)),
         0
@@ -218,7 +218,7 @@ fn an_early_start_is_told_primary_only_while_the_lease_runs() {
     config.failover = Some(failover(Service::Command(program), 1, true));
     let mut status = lost();
     status.lease_left_ms = Some(500);
-    status.early = Some(nbd_server::admin::EarlyStatus {
+    status.early = Some(repl_cluster::admin::EarlyStatus {
         since_ms: 7,
         committed: false,
     });
@@ -256,7 +256,7 @@ fn an_early_start_is_told_primary_only_while_the_lease_runs() {
 mod service {
     use super::*;
     use crate::service::Service;
-    use nbd_server::config;
+    use repl_cluster::config;
 
     fn program(dir: &tempfile::TempDir, script: &str) -> Service {
         let path = write_program(dir, "program", &format!("#!/bin/sh\n{script}\n"));

@@ -10,13 +10,13 @@
 use std::ffi::OsString;
 use std::io::{IsTerminal, Read};
 
-use nbd_server::admin::Status;
-use nbd_server::config::{Config, DEFAULT_FILE, Node};
-use nbd_server::restart;
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
 use repl_base::nodes::queries::is_new_cluster;
 use repl_base::system::host::host_name;
+use repl_cluster::admin::Status;
+use repl_cluster::config::{Config, DEFAULT_FILE, Node};
+use repl_cluster::restart;
 
 use super::{fence, fenced, named, print_text, status, unfence};
 

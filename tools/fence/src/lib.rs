@@ -18,19 +18,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use nbd_server::admin::client::{Client, ClientError};
-use nbd_server::admin::{Membership, Role, Status};
-use nbd_server::config::{Config, DEFAULT_FILE, Node};
-use nbd_server::internal::admin::{Request, Response};
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
 use repl_base::nodes::send::report_in;
 use repl_base::system::host::host_name;
 use repl_base::system::programs::poll;
-use repl_base::ui::help::seconds;
-use repl_base::ui::help::usage_text;
-use repl_base::ui::output;
-use repl_base::ui::output::print;
+use repl_base::ui::help::{seconds, usage_text};
+use repl_base::ui::output::{self, print};
+use repl_cluster::admin::client::{Client, ClientError};
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::{Membership, Role, Status};
+use repl_cluster::config::{Config, DEFAULT_FILE, Node};
 
 /// The exit code for a verified result.
 const VERIFIED: u8 = 0;

@@ -11,11 +11,11 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::{Connection, DiskState, PeerStatus, Role, Status};
-use nbd_server::config::{Config, DEFAULT_FILE, Node};
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
 use repl_base::system::host::host_name;
+use repl_cluster::admin::{Connection, DiskState, PeerStatus, Role, Status};
+use repl_cluster::config::{Config, DEFAULT_FILE, Node};
 
 use super::{fence, status};
 

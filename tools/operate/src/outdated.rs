@@ -3,10 +3,10 @@
 //! Each of them publishes the config that it was started with. So the result does not depend on who
 //! has reloaded `repld`, or on whether that command was interrupted.
 
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::adjusted::{Line, Meaning};
-use nbd_server::running;
 use repl_base::system::systemd::{self, Property};
+use repl_cluster::admin::adjusted::{Line, Meaning};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::node::running;
 use repl_failover as failover;
 use repl_service::uncopied::Uncopied;
 

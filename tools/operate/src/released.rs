@@ -3,7 +3,7 @@
 //!
 //! Those versions read this version's texts in the same way, so the words in this module must stay.
 
-use nbd_server::internal::admin::adjusted::{Line, Meaning};
+use repl_cluster::admin::adjusted::{Line, Meaning};
 
 pub(crate) const NEW_DATA: &str = "[service] has a new mount or directory";
 pub(crate) const BAD_PROBE: &str = "the new probe would end the calls";
@@ -90,7 +90,8 @@ mod tests {
             let line = remedy.line(site.node());
             assert_eq!(adjust_line(&line.text), line);
         }
-        let error = nbd_server::config::Config::parse(&site.config.file, "later = 1").unwrap_err();
+        let error =
+            repl_cluster::config::Config::parse(&site.config.file, "later = 1").unwrap_err();
         assert!(lacks_key(&error.to_string()));
     }
 

@@ -1,9 +1,9 @@
 //! Asks this host's `repld` for a reload, or for its preview.
 
-use nbd_server::admin::ExitCode;
-use nbd_server::admin::client::{Client, ClientError};
-use nbd_server::config::Node;
-use nbd_server::internal::admin::{Request, Response};
+use repl_cluster::admin::ExitCode;
+use repl_cluster::admin::client::{Client, ClientError};
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::config::Node;
 
 /// Sends the request that `with` builds. `may_lose` names the peers that the new config need not
 /// reach.

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use nbd_server::admin::client::Client;
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::adjusted::Meaning;
-use nbd_server::internal::admin::{Request, Response};
-use nbd_server::running;
 use repl_base::Failure;
+use repl_cluster::admin::adjusted::Meaning;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::node::running;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
@@ -23,7 +23,6 @@ const PREVIEW_TIMEOUT_MS: u64 = 30_000;
 pub struct Unapplied(pub Vec<String>);
 
 /// The edits that a reload would apply.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Pending {
     pub keys: Unapplied,
@@ -76,7 +75,6 @@ impl Unapplied {
     }
 
     /// Whether a key of `table` other than `key` is edited.
-    #[doc(hidden)]
     pub fn has_other_in(&self, table: &str, key: &str) -> bool {
         let mut pairs = self.0.iter().filter_map(|own| own.split_once('.'));
         pairs.any(|(outer, inner)| outer == table && inner != key)

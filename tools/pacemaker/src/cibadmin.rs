@@ -31,7 +31,7 @@ impl Cib<'_> {
     /// Returns the configuration that Pacemaker has stored on this host.
     pub fn stored() -> Option<Element> {
         let file = std::env::var_os("CIB_file").unwrap_or(CIB_FILE.into());
-        Element::parse(&nbd_server::lossy::read(file).ok()?).ok()
+        Element::parse(&repl_cluster::host::lossy::read(file).ok()?).ok()
     }
 
     pub(crate) fn with_status(self, limit: Duration) -> Result<Element, Failure> {

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use nbd_server::config::DEFAULT_FILE;
+use repl_cluster::config::DEFAULT_FILE;
 
 use crate::cib::{self, INFINITY, PARAMETERS, is_agent, is_clone, parameter, primitives};
 use crate::xml::Element;

@@ -3,17 +3,17 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::admin::facts::needs::lacking;
-use nbd_server::internal::admin::facts::pacemaker::TIME_LIMIT;
-use nbd_server::internal::config::VirtualAddress;
 use repl_base::Failure;
 use repl_base::nodes::queries::service_view;
 use repl_base::system::paths::{absolute, real, text_or_empty};
 use repl_base::system::programs::ask;
 use repl_base::system::systemd;
 use repl_base::system::tree::cannot;
+use repl_cluster::admin::facts::pacemaker::TIME_LIMIT;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::service::VirtualAddress;
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::node::needs::lacking;
 
 use crate::cibadmin::Cib;
 use crate::graph::{Graph, Part};
@@ -35,7 +35,7 @@ pub(crate) fn graph<'a>(config: &Config, cib: &'a Element) -> Option<Graph<'a>> 
 /// Whether Pacemaker manages this node. Its files may be left over beside a running `auto-failover`.
 pub fn manages(config: &Config, node: &Node) -> bool {
     let is_supervised = || service_view(node).is_some_and(|view| view.report.is_some());
-    nbd_server::pacemaker::manages(node)
+    repl_cluster::node::pacemaker::manages(node)
         && Cib::stored().is_none_or(|cib| graph(config, &cib::resolved(&cib)).is_some())
         && !(config.failover.is_some() && is_supervised())
 }

@@ -13,8 +13,6 @@
 //!
 //! Only this workspace uses this crate. Nothing here is an interface.
 
-#![allow(missing_docs)]
-
 #[macro_use]
 extern crate repl_base;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use nbd_server::internal::admin::facts::needs::{Client, Need};
+use repl_cluster::admin::facts::needs::{Client, Need};
 
 use crate::cib::{self, is_agent};
 use crate::graph::{Graph, device_of};

@@ -7,17 +7,19 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use nbd_server::admin::client::{Client, report_of};
-use nbd_server::admin::{Connection, DiskState, Report, Role, Status};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::{Partner, Request, Response, plain_quorum_of};
-use nbd_server::internal::host::clock::now_ms;
 use quorum::power_fence::{Facts, Step, Surroundings, Watch};
 use repl_base::Failure;
 use repl_base::nodes::queries::{is_connected, remote_report};
 use repl_base::system::paths::{replace, text_or_empty};
 use repl_base::system::programs::{change, poll, replctl};
 use repl_base::system::tree::cannot;
+use repl_cluster::admin::client::{Client, report_of};
+use repl_cluster::admin::partner::Partner;
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::quorums::plain_quorum_of;
+use repl_cluster::admin::{Connection, DiskState, Report, Role, Status};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::clock::now_ms;
 
 use crate::cibadmin::Cib;
 use crate::graph::Graph;

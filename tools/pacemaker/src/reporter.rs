@@ -11,15 +11,15 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use nbd_server::admin::Finding;
-use nbd_server::admin::client::as_it_runs;
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::facts::pacemaker::{self as fact, NoView, TIME_LIMIT, View};
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
 use repl_base::nodes::queries::{self, Reply};
 use repl_base::system::programs::{output, poll};
 use repl_base::system::tree::cannot;
+use repl_cluster::admin::Finding;
+use repl_cluster::admin::client::as_it_runs;
+use repl_cluster::admin::facts::pacemaker::{self as fact, NoView, TIME_LIMIT, View};
+use repl_cluster::config::{Config, Node, NodeRole};
 
 use crate::cibadmin::{Cib, temporary, xml_of};
 use crate::risks::{Audit, Risks};
@@ -194,7 +194,7 @@ fn simulate(
 
 /// Reads the time at which the scheduler wants to run again from a saved transition.
 fn recheck_s(plan: &Path) -> Result<u64, Failure> {
-    let text = nbd_server::lossy::read(plan).map_err(cannot("read", plan))?;
+    let text = repl_cluster::host::lossy::read(plan).map_err(cannot("read", plan))?;
     let plan =
         Element::parse(&text).map_err(|error| failed!("crm_simulate saved no XML: {error}"))?;
     Ok(plan.get("recheck-by").parse().unwrap_or(u64::MAX))
@@ -222,7 +222,7 @@ pub fn serve(config: &Config, node: &Node, audit: Audit) -> Result<(), Failure> 
         let clients = clients(&listener).map_err(cannot("accept on", &path))?;
         let present = in_use::choose(&config.file, &node.name, Renamed::Follow);
         let config = present.as_ref().map_or(config, |(config, _)| config);
-        let view = match nbd_server::pacemaker::manages(node) {
+        let view = match repl_cluster::node::pacemaker::manages(node) {
             true => reporter.look(config, &node.name),
             false => Err(NoView::NoResource),
         };

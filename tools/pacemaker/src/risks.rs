@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::Code;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::{ServiceConfig, VolumeMount};
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::service::{ServiceConfig, VolumeMount};
 
 use crate::graph::Graph;
 use crate::rules::{self, commands, ties};

@@ -11,9 +11,9 @@ pub(crate) mod routes;
 mod tests;
 pub(crate) mod ties;
 
-use nbd_server::admin::Code;
-use nbd_server::internal::admin::{Advice, Problem};
-use nbd_server::shell::quoted;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::{Advice, Code};
+use repl_cluster::host::shell::quoted;
 
 use crate::cib;
 use crate::graph::Graph;

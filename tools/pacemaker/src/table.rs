@@ -28,7 +28,7 @@ const STARTS: (u64, &str) = (TIMEOUT_DEFAULT_S, "a slow start bans the host");
 const STOPS: (u64, &str) = (TIMEOUT_DEFAULT_S, "a slow stop gets the host fenced");
 const ANSWERS: (u64, &str) = (10, "a short pause restarts the service");
 const UNWATCHED: &str = "Pacemaker shows it as started after it has died";
-const RESERVATION_S: u64 = nbd_server::restart::RESERVATION_MS_DEFAULT as u64 / 1000;
+const RESERVATION_S: u64 = repl_cluster::restart::RESERVATION_MS_DEFAULT as u64 / 1000;
 const OUTLASTS_RESTART: (u64, &str) = (
     RESERVATION_S,
     "it can fail while it waits for a lease or for replctl restart",

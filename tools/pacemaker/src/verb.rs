@@ -5,9 +5,6 @@ use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::facts::pacemaker::TIME_LIMIT;
-use nbd_server::internal::config::VirtualAddress;
 use procfs::net::RouteEntry;
 use repl_base::Failure;
 use repl_base::nodes::queries::reports_of;
@@ -15,6 +12,9 @@ use repl_base::system::blkid;
 use repl_base::system::programs::{ask, is_in_path, poll, require};
 use repl_base::system::systemd::{self, Property};
 use repl_base::ui::output::print;
+use repl_cluster::admin::facts::pacemaker::TIME_LIMIT;
+use repl_cluster::config::service::VirtualAddress;
+use repl_cluster::config::{Config, Node, NodeRole};
 use repl_volume::attach;
 
 use crate::cibadmin::Cib;
@@ -319,7 +319,7 @@ fn check_units(units: &[String]) -> Result<(), Failure> {
         if systemd::value(Property::UnitFileState, unit).is_ok_and(|state| state == "enabled") {
             return refuse(format!(
                 "a boot would start {unit} without the disk: run systemctl disable --now {} on each host",
-                nbd_server::shell::quoted(unit)
+                repl_cluster::host::shell::quoted(unit)
             ));
         }
         let shown = systemd::unit(&[Property::LoadState, Property::ExecStart], unit);

@@ -6,8 +6,8 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nbd_server::config::Config;
-use nbd_server::internal::admin::facts::pacemaker::{AfterStop, View};
+use repl_cluster::admin::facts::pacemaker::{AfterStop, View};
+use repl_cluster::config::Config;
 
 use crate::graph::Graph;
 use crate::votes::{self, Votes};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use nbd_server::config::{Ack, Config, NodeRole, OnNoQuorum};
-use nbd_server::internal::admin::Problem;
 use repl_base::ui::explain::Code;
 use repl_check::{Host, Outcome};
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::{Ack, Config, NodeRole, OnNoQuorum};
 use repl_service::required_settings::{LEASE_MS, has_last_host, level_obstacle};
 
 use super::services::passed_unless;
@@ -112,7 +112,7 @@ fn risks(config: &Config) -> Vec<Problem> {
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::config::{LEASE_MS_DEFAULT, Watchdog};
+    use repl_cluster::config::{LEASE_MS_DEFAULT, Watchdog};
 
     use super::*;
     use repl_testing::Site;

@@ -2,18 +2,16 @@
 //!
 //! Only this workspace uses this crate. Nothing here is an interface.
 
-#![allow(missing_docs)]
-
 mod call_loss;
 mod repository;
 mod services;
 mod ties;
 mod update;
 
-use nbd_server::admin::Code;
 use repl_check::Stage::{Cluster, Daemon, Files, Paths, Peers, Platform, Start};
 use repl_check::User::{Check, Init, Protect};
 use repl_check::{Host, Observer, always, of_service, row};
+use repl_cluster::admin::Code;
 use repl_failover::is_set_up;
 use repl_failover::watchers::{self, clients};
 use repl_service::protocols::freeswitch::fusionpbx;

@@ -2,13 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use nbd_server::config::Node;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::backup::{Method, ResultFile};
-use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::ui::explain::Code;
 use repl_check::{Host, Outcome};
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::Node;
+use repl_cluster::config::backup::Method;
+use repl_cluster::node::backups::ResultFile;
+use repl_cluster::tls::identity::replctl;
 use repl_service::backups::restic::Repository;
 use repl_service::backups::snapshot::UNKNOWN;
 use repl_service::backups::storage;

@@ -1,13 +1,13 @@
 //! Checks that this host can run the service of `[service]`, and that a fault would be survived.
 
-use nbd_server::admin::Code;
-use nbd_server::admin::client::{report_of, status_of};
-use nbd_server::admin::service::Phase;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::ServiceConfig;
 use repl_base::nodes::queries::judge;
 use repl_base::system::systemd;
 use repl_check::{Host, Outcome, warnings};
+use repl_cluster::admin::Code;
+use repl_cluster::admin::client::{report_of, status_of};
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::service::Phase;
+use repl_cluster::config::service::ServiceConfig;
 use repl_failover as failover;
 use repl_operate::outdated::{self, Remedy};
 use repl_service::audit::Subject;
@@ -67,7 +67,7 @@ pub(super) fn passed_unless(problems: Vec<Problem>, text: &str) -> Vec<Outcome> 
 /// Counts the calls once, if the service runs on this host.
 pub(super) fn calls(host: &Host<'_>, service: &ServiceConfig) -> Option<Outcome> {
     let counter = (service.calls.as_ref()).filter(|_| nix::unistd::geteuid().is_root())?;
-    let phase = report_of(host.node).ok()?.service_state?.phase?;
+    let phase = report_of(host.node).ok()?.service?.phase?;
     (phase == Phase::Running).then(|| match failover::count_calls(counter) {
         Ok(count) => Ok(format!(
             "the service has {}",

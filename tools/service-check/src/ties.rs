@@ -9,11 +9,11 @@ pub(crate) mod licences;
 use std::process::Command;
 use std::time::Duration;
 
-use nbd_server::admin::Code;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::ServiceConfig;
-use repl_base::system::systemd::{Properties, Property};
-use repl_base::system::{step, systemd};
+use repl_base::system::step;
+use repl_base::system::systemd::{self, Properties, Property};
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::service::ServiceConfig;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// A unit that sleeps for less is not worth an edit.

@@ -10,9 +10,9 @@ mod programs;
 mod restarts;
 pub(super) mod section;
 
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::ServiceConfig;
 use repl_check::Host;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::service::ServiceConfig;
 use repl_failover::is_set_up;
 use repl_service::protocols;
 

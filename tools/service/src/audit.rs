@@ -22,11 +22,11 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-pub(crate) use nbd_server::admin::service::AuditFinding as Finding;
-use nbd_server::internal::config::{Probe, ServiceConfig};
 use repl_base::system::programs::poll;
 use repl_base::system::step::{self, Cancel};
 use repl_base::system::systemd::Property;
+pub(crate) use repl_cluster::admin::service::AuditFinding as Finding;
+use repl_cluster::config::service::{Probe, ServiceConfig};
 use rustix::process::Signal;
 
 use super::containers::{self, Container, DOCKER_UNIT, Engine, Name};

@@ -19,10 +19,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::programs::{UNLIMITED, is_in_path};
-use repl_base::system::systemd;
-use repl_base::system::{paths, processes, step};
+use repl_base::system::{paths, processes, step, systemd};
+use repl_cluster::config::service::ServiceConfig;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -7,16 +7,18 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::thread::sleep;
 use std::time::Duration;
 
-use nbd_server::internal::admin::offer::Transport;
-use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
+use nix::sys::socket::getsockopt;
+use nix::sys::socket::sockopt::PeerCredentials;
 use repl_base::system::socket;
 use repl_base::system::step::{self, Cancel};
 use repl_base::system::systemd::bus::Stamp;
+use repl_cluster::admin::offer::Transport;
 use servers::{Probe, Question};
 use supervisor::UnitState;
 

@@ -14,9 +14,9 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::Duration;
 
-use nbd_server::bounded;
-use nbd_server::internal::host::bpf::{self, Direction, Name, Program, Variable};
+use data_path::reactor::bpf::{self, Direction, Name, Program, Variable};
 use repl_base::system::paths;
+use repl_cluster::host::bounded;
 use serde::{Deserialize, Serialize};
 use supervisor::Moment;
 

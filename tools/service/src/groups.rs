@@ -1,11 +1,10 @@
 //! Finds and kills the control groups of units, without waiting for systemd, which may hang.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use nbd_server::bounded;
 use repl_base::system::processes;
+use repl_cluster::host::bounded;
 
 /// The places of cgroup v2 in systemd's unified and hybrid layouts.
 const MOUNTS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];

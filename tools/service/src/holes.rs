@@ -13,13 +13,13 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use fiemap::Fiemap;
-use nbd_server::config::size;
-use nbd_server::internal::config::VolumeMount;
 use nix::sys::statvfs::statvfs;
 use repl_base::Failure;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::step::Cancel;
 use repl_base::system::tree::{self, cannot};
+use repl_cluster::config::service::VolumeMount;
+use repl_cluster::config::size;
 use rustix::fs::XattrFlags;
 
 /// No file system has a smaller block.

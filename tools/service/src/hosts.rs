@@ -3,19 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use nbd_server::admin::Role;
-use nbd_server::admin::client::Client;
-use nbd_server::admin::service::{Phase, ServiceReport};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::LastHost;
-use nbd_server::internal::config::ServiceConfig;
-use nbd_server::internal::protection::{self, Account, Inventory, Kind, Query, Spares, Step};
-use nbd_server::shell::quoted;
-use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::nodes::queries::{ask_each, gather, other_hosts, show_service};
 use repl_base::system::tree::TreeStats;
 use repl_base::ui::output::print;
+use repl_cluster::admin::Role;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::inventory::{Account, Inventory, Kind, Query, Spares, Step};
+use repl_cluster::admin::last_host::LastHost;
+use repl_cluster::admin::service::{Phase, ServiceReport};
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::shell::quoted;
+use repl_cluster::node::protection;
+use repl_cluster::tls::identity::replctl;
 
 use crate::systems::bound_directories;
 
@@ -341,7 +342,7 @@ pub fn older_hosts(config: &Config, node: &Node) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::internal::protection::Found;
+    use repl_cluster::admin::inventory::Found;
 
     use super::*;
 

@@ -3,8 +3,6 @@
 //!
 //! Only this workspace uses this crate. Nothing here is an interface.
 
-#![allow(missing_docs)]
-
 #[macro_use]
 extern crate repl_base;
 
@@ -39,7 +37,7 @@ pub mod view;
 
 use std::time::Duration;
 
-use nbd_server::internal::host::clock;
+use repl_cluster::host::clock;
 use supervisor::Moment;
 
 /// Reads the clock, which the crate of [`Moment`] must not do.

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
-use nbd_server::admin::Code;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::admin::offer::Transport;
-use nbd_server::internal::config::ServiceConfig;
+use repl_cluster::admin::Code;
+use repl_cluster::admin::offer::Transport;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::service::ServiceConfig;
 
 use super::processes::{Port, whole_host};
 use crate::view::connections::{self, Connection};

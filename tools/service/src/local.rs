@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::Cause;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::admin::facts::compare_traits;
-use nbd_server::internal::config::{Provider, ServiceConfig};
-use nbd_server::internal::protection::{Kind, Query};
 use repl_base::nodes::queries::{Reply, ask_all, ask_each, judge};
 use repl_base::system::tree::TreeStats;
 use repl_base::ui::advice::shown_command;
+use repl_cluster::admin::Cause;
+use repl_cluster::admin::inventory::{Kind, Query};
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::verdict::rules::servers::compare_traits;
+use repl_cluster::config::provider::Provider;
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::config::{Config, Node};
 
 use super::hosts::{Others, accounts_of};
 use crate::files::class::is_below;

@@ -8,10 +8,10 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Component, Path, PathBuf};
 
-use nbd_server::internal::config::{VolumeMount, has_host_identity};
 use repl_base::system::anchor::{Anchor, Entry, ForeignLink};
 use repl_base::system::programs::UNLIMITED;
 use repl_base::system::step::{self, Cancel};
+use repl_cluster::config::service::{VolumeMount, has_host_identity};
 
 use crate::files::class::{is_below, overlaps};
 use crate::say;

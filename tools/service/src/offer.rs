@@ -13,7 +13,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use nbd_server::internal::admin::offer::{Certificate, Drills, Port, Standing, Transport};
+use repl_cluster::admin::offer::{Drills, Port, Standing, Transport};
+use repl_cluster::tls::served::Certificate;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// One part of the offer. A port sorts before the items that depend on it.

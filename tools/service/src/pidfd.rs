@@ -5,8 +5,8 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
-use nbd_server::admin::client::Client;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use repl_cluster::admin::client::Client;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 /// A handle to a process. Unlike a PID, it never comes to refer to a different process.

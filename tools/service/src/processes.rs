@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use nbd_server::bounded;
-use nbd_server::internal::admin::offer::Transport;
-use nbd_server::internal::config::Probe;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use repl_base::system::processes::{account, stat, with_stats};
 use repl_base::system::{step, systemd};
+use repl_cluster::admin::offer::Transport;
+use repl_cluster::config::service::Probe;
+use repl_cluster::host::bounded;
 
 use super::containers;
 use crate::groups;

@@ -10,9 +10,9 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::ServiceConfig;
-use nbd_server::internal::host::settings;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::host::settings;
 use servers::{Phone, PhoneProtocol, Question};
 
 use crate::offer::Answers;

@@ -8,10 +8,10 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nbd_server::bounded;
-use nbd_server::internal::config::ServiceConfig;
-use nbd_server::internal::service_run;
 use repl_base::system::paths;
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::host::bounded;
+use repl_cluster::node::service_run;
 use serde::{Deserialize, Serialize};
 
 use crate::say;

@@ -1,8 +1,8 @@
 //! The settings that `protect` adds and `check` recommends, and the feature levels that they need.
 
-use nbd_server::admin::{Connection, Report};
-use nbd_server::config::{Config, NodeRole};
-use replicator::internal::EXEMPTION_LEVEL;
+use repl_cluster::admin::{Connection, Report};
+use repl_cluster::config::{Config, NodeRole};
+use replicator::wire::frame::vote::EXEMPTION_LEVEL;
 
 /// A service survives a pause of 3 s with this lease, and is back within 8 s of a power cut.
 pub const LEASE_MS: u32 = 4500;

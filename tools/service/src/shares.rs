@@ -3,10 +3,10 @@
 use std::iter::successors;
 use std::path::Path;
 
-use nbd_server::internal::config::ServiceConfig;
-use nbd_server::internal::host::mount_table::Mount;
 use repl_base::system::mounts;
 use repl_base::system::paths::below;
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::host::mount_table::Mount;
 
 /// Returns the mounts inside the directories and the mount points, also the hidden ones. A mount
 /// inside another of them goes with that one, and is left out.
@@ -92,8 +92,8 @@ pub fn under<'a>(table: &'a [Mount], dir: &Path) -> Option<&'a Mount> {
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::internal::config::VolumeMount;
-    use nbd_server::internal::host::mount_table::parse;
+    use repl_cluster::config::service::VolumeMount;
+    use repl_cluster::host::mount_table::parse;
 
     use super::*;
 

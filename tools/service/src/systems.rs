@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::config::ServiceConfig;
-use nbd_server::internal::host::units::server_of;
 use repl_base::system::mutex::lock;
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::host::units::server_of;
 use servers::Profile;
 
 /// How long the server of a unit is remembered, so that an audit rarely starts `systemctl`.

@@ -4,15 +4,15 @@ use std::fs;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-use nbd_server::history;
-use nbd_server::internal::admin::hardware::KnownHosts;
-use nbd_server::internal::admin::offer::record_path;
-use nbd_server::internal::admin::placement::Orders;
-use nbd_server::internal::backup::ResultFile;
-use nbd_server::internal::config::{Digest, History};
-use nbd_server::internal::protection::{Step, step};
-use nbd_server::internal::service_run;
-use nbd_server::tls::identity::Identity;
+use repl_cluster::admin::hardware::KnownHosts;
+use repl_cluster::admin::inventory::Step;
+use repl_cluster::admin::offer::record_path;
+use repl_cluster::admin::placement::Orders;
+use repl_cluster::config::history::{Digest, History};
+use repl_cluster::node::backups::ResultFile;
+use repl_cluster::node::protection::step;
+use repl_cluster::node::{history, service_run};
+use repl_cluster::tls::identity::Identity;
 use repl_testing::released::{active_hosts, assert_read_whole, standbys};
 use serde_json::to_value;
 

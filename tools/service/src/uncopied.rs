@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use nbd_server::bounded;
-use nbd_server::config::Node;
-use nbd_server::internal::config::VolumeMount;
-use nbd_server::internal::protection::record_path;
+use repl_cluster::config::Node;
+use repl_cluster::config::service::VolumeMount;
+use repl_cluster::host::bounded;
+use repl_cluster::node::protection::record_path;
 use serde::{Deserialize, Serialize};
 
 /// The key `uncopied` in the record of `protect`.

@@ -1,7 +1,7 @@
 //! The steps that an update leaves to the admin. `replctl check` prints them.
 
-use nbd_server::admin::Code;
-use nbd_server::internal::admin::Problem;
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
 
 /// A step that has no remedy yet.
 pub fn new(reason: impl Into<String>) -> Problem {

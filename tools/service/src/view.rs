@@ -13,8 +13,8 @@ pub mod units;
 
 use std::collections::BTreeSet;
 
-pub use nbd_server::internal::host::units::ServiceUnits;
 pub use processes::Process;
+pub use repl_cluster::host::service_units::ServiceUnits;
 pub(crate) use sockets::Socket;
 
 /// systemd holds the port of a socket unit, also before its service has started.

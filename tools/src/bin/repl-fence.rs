@@ -3,6 +3,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    nbd_server::internal::version::set_commit(commit::hash!());
+    repl_cluster::node::version::set_commit(commit::hash!());
     ExitCode::from(repl_fence::main(std::env::args_os()))
 }

@@ -3,10 +3,10 @@
 
 use std::path::PathBuf;
 
-use nbd_server::admin::{AdminError, ExitCode};
-use nbd_server::config::{Config, Node};
 use repl_base::Failure;
 use repl_base::system::host::denial;
+use repl_cluster::admin::{AdminError, ExitCode};
+use repl_cluster::config::{Config, Node};
 
 use super::verb::Verb;
 

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use nbd_server::admin::{AdminError, Connection, ExitCode, Role};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::hardware::{HardwareAddress, KnownHosts};
 use repl_base::Failure;
 use repl_base::nodes::queries::{ask_each, other_hosts};
+use repl_cluster::admin::hardware::{HardwareAddress, KnownHosts};
+use repl_cluster::admin::{AdminError, Connection, ExitCode, Role};
+use repl_cluster::config::{Config, Node};
 use repl_failover::{announce, interfaces};
 
 use super::requests::optional_report;

@@ -4,27 +4,27 @@
 use std::path::Path;
 use std::time::Duration;
 
-use nbd_server::admin::client::Client;
-use nbd_server::admin::{AdminError, ExitCode};
-use nbd_server::config::{Config, DEFAULT_FILE, Node, NodeRole};
-use nbd_server::internal::admin::adjusted::{Line, Meaning};
-use nbd_server::internal::admin::{Request, Response};
-use nbd_server::mounts::real;
-use nbd_server::running;
-use nbd_server::shell::quoted;
-use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
 use repl_base::procedure::Consent;
 use repl_base::system::programs::within;
 use repl_base::system::systemd;
+use repl_cluster::admin::adjusted::{Line, Meaning};
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::{AdminError, ExitCode};
+use repl_cluster::config::{Config, DEFAULT_FILE, Node, NodeRole};
+use repl_cluster::host::shell::quoted;
+use repl_cluster::node::mounts::real;
+use repl_cluster::node::running;
+use repl_cluster::tls::identity::replctl;
 use repl_failover as failover;
 use repl_operate::outdated::{self, Remedy};
 use repl_operate::released::{self, CANNOT_START, UNTIL_NEXT_START};
 use repl_operate::rollout;
 
-use super::storage::Reloading;
-use super::{confirm, lost_points, requests, storage};
+use super::storage::{self, Reloading};
+use super::{confirm, lost_points, requests};
 
 /// How long the web page may take until it listens.
 const PAGE_START: Duration = Duration::from_secs(10);

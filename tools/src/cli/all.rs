@@ -5,16 +5,15 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use nbd_server::admin::{AdminError, ExitCode};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::Judgement;
-use nbd_server::internal::admin::feed::{self, Pace};
 use repl_base::Failure;
 use repl_base::nodes::queries::{Reply, connect, judge};
 use repl_base::system::systemd::repld_unit;
+use repl_base::ui::explain;
 use repl_base::ui::output::{Reader, is_brief, print_styled};
-use repl_base::ui::status::Asked;
-use repl_base::ui::{explain, status};
+use repl_base::ui::status::{self, Asked};
+use repl_cluster::admin::feed::{self, Pace};
+use repl_cluster::admin::{AdminError, ExitCode, Judgement};
+use repl_cluster::config::{Config, Node};
 use repl_pacemaker::reporter::ask_all;
 use serde::Serialize;
 
@@ -219,7 +218,7 @@ mod tests {
             .err()
             .unwrap();
         let mut status = repl_testing::example_status();
-        status.peers[0].connection = nbd_server::admin::Connection::Connecting;
+        status.peers[0].connection = repl_cluster::admin::Connection::Connecting;
         let replies = [Ok(status.into()), Err(silence)];
         for json in [false, true] {
             let all = text(

@@ -7,15 +7,14 @@
 
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::client::{ClientError, set_findings};
-use nbd_server::admin::service::{CallCount, ServiceRequest};
-use nbd_server::admin::{AdminError, Code, ExitCode, Finding, Role, Severity, Stopping};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::Advice;
 use repl_base::Failure;
 use repl_base::nodes::idle::{self, IdleWait};
 use repl_base::nodes::queries::{ask_service, judge};
 use repl_base::ui::output::print;
+use repl_cluster::admin::client::{ClientError, set_findings};
+use repl_cluster::admin::service::{CallCount, ServiceRequest};
+use repl_cluster::admin::{AdminError, Advice, Code, ExitCode, Finding, Role, Severity, Stopping};
+use repl_cluster::config::{Config, Node};
 use repl_pacemaker::reporter::ask_all;
 use repl_volume::attach;
 
@@ -95,7 +94,7 @@ fn warn_of_remote_devices(node: &Node) {
 /// Says what happens to a mount that no cluster manager moves. Returns whether there is one.
 fn warn_of_mounts(config: &Config, node: &Node) -> bool {
     let is_managed = config.failover.is_some() || repl_pacemaker::host::manages(config, node);
-    let used = nbd_server::attached::used_devices(node);
+    let used = repl_cluster::node::attached::used_devices(node);
     let places = Vec::from_iter(
         used.iter()
             .map(|device| device.place().display().to_string()),
@@ -189,7 +188,6 @@ fn await_others(
                 std::thread::sleep(random_pause());
             }
             Stopping::NotYet(why) | Stopping::Never(why) => break why,
-            _ => return Err(Failure::UnexpectedAnswer),
         }
     };
     let text = format!("stopping this host stops the service: {why}; see replctl status --all");

@@ -4,10 +4,10 @@
 use std::cell::RefCell;
 use std::io::{BufRead, IsTerminal, Read};
 
-use nbd_server::admin::{Report, Role};
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::quorum_of;
 use repl_base::Failure;
+use repl_cluster::admin::quorums::quorum_of;
+use repl_cluster::admin::{Report, Role};
+use repl_cluster::config::{Config, Node, NodeRole};
 use repl_drbd::Loss;
 use repl_volume::create::Contents;
 

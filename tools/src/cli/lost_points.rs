@@ -1,13 +1,14 @@
 //! Names the undo points that a command destroys, before the command asks for its confirmation.
 
-use nbd_server::admin::client::report_of;
-use nbd_server::config::{Config, Node};
-use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::nodes::queries;
 use repl_base::ui::when::Clock;
+use repl_cluster::admin::client::report_of;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::shell::quoted;
 use repl_volume::undo::local;
-use replicator::internal::undo::{Point, UnixMs};
+use replicator::meta::bookmark::UnixMs;
+use replicator::undo::point::Point;
 
 use super::confirm;
 

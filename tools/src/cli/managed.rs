@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
-use nbd_server::admin::client::report_of;
-use nbd_server::admin::{ExitCode, Role};
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
 use repl_base::system::host::host_name;
+use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::{ExitCode, Role};
 use repl_pacemaker::host;
 use repl_volume::attach::agent;
 

@@ -3,22 +3,22 @@
 use std::io::IsTerminal;
 use std::time::{Duration, Instant, SystemTime};
 
-use nbd_server::admin::client::{Client, ClientError};
-use nbd_server::admin::{Event, Report, Status};
-use nbd_server::config::{Config, Node};
-use nbd_server::history;
-use nbd_server::internal::admin::adjusted::Line;
-use nbd_server::internal::admin::undo::UndoStatus;
-use nbd_server::internal::admin::{Cause, FileSystem, Request, Response, feed};
 use repl_base::Failure;
 use repl_base::nodes::queries::{has_current_disks, report_within};
 use repl_base::nodes::send::{delay, report_in, send_with_bar};
 use repl_base::ui::bar::{Waiting, Watcher};
 use repl_base::ui::output::{Reader, print, print_styled, to_json};
 use repl_base::ui::{explain, status};
-use repl_operate::reload;
+use repl_cluster::admin::adjusted::Line;
+use repl_cluster::admin::client::{Client, ClientError};
+use repl_cluster::admin::file_system::FileSystem;
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::undo::UndoStatus;
+use repl_cluster::admin::{Cause, Event, Report, Status, feed};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::node::history;
 use repl_operate::unapplied::Pending;
-use repl_operate::{released, rollout};
+use repl_operate::{released, reload, rollout};
 use replicator::wire::hello::FEATURE_LEVEL;
 use serde::Serialize;
 
@@ -350,7 +350,7 @@ pub(super) fn show_history(
     if form == HistoryForm::Readable {
         // A sentence depends on the state before it, so the timeline needs the older events too.
         let events = read(SystemTime::UNIX_EPOCH)?;
-        let since = nbd_server::admin::timestamp(since);
+        let since = repl_cluster::admin::timestamp(since);
         let lines = repl_web::timeline::sentences(&events).filter(|(time, _)| *time >= since);
         let line = |(time, text): (String, String)| {
             let time = time.split('.').next().unwrap_or_default().replace('T', " ");
@@ -375,7 +375,7 @@ pub(super) fn show_history(
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::admin::DiskState;
+    use repl_cluster::admin::DiskState;
 
     use super::*;
     use repl_testing::Site;

@@ -3,17 +3,17 @@
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
-use nbd_server::admin::client::{Client, report_of, status_of};
-use nbd_server::admin::{AdminError, Code, ExitCode, Report, Role, Suspended};
-use nbd_server::config::{Config, Node, VOLUME_BYTES_MAX, Volume};
-use nbd_server::internal::admin::Request;
-use nbd_server::internal::admin::hold::{self, HoldId};
-use nbd_server::mounts;
 use repl_base::Failure;
 use repl_base::nodes::room::{Need, Size, Survey};
 use repl_base::nodes::send::{send, send_with_bar};
 use repl_base::system::blkid;
 use repl_base::ui::bar::Waiting;
+use repl_cluster::admin::client::{Client, report_of, status_of};
+use repl_cluster::admin::hold::{self, HoldId};
+use repl_cluster::admin::protocol::Request;
+use repl_cluster::admin::{AdminError, Code, ExitCode, Report, Role, Suspended};
+use repl_cluster::config::{Config, Node, VOLUME_BYTES_MAX, Volume};
+use repl_cluster::node::mounts;
 use repl_volume::hiding;
 
 use super::{confirm, requests};
@@ -50,7 +50,7 @@ fn require_room(config: &Config, node: &Node, volume: &Volume) -> Result<(), Fai
 /// Refuses a new volume whose store on this host cannot be hidden from udev.
 fn require_name(config: &Config, node: &Node, volume: &Volume) -> Result<(), Failure> {
     let path = node.store_path(volume);
-    if node.role == nbd_server::config::NodeRole::Data
+    if node.role == repl_cluster::config::NodeRole::Data
         && let Some(why) = hiding::lacks_name(config, &volume.name, &path)?
     {
         bail!("cannot use {}: {why}", path.display());
@@ -225,10 +225,11 @@ pub(super) fn warn_of_foreign_stores(config: &Config, node: &Node) {
 /// Whether this stopped node has data, and no other node is known to have a current copy.
 pub(super) fn may_be_last_copy(config: &Config, node: &Node) -> bool {
     use repl_base::nodes::{on_disk, queries};
-    let is_data = |node: &&Node| node.role == nbd_server::config::NodeRole::Data;
+    let is_data = |node: &&Node| node.role == repl_cluster::config::NodeRole::Data;
     let others = config.nodes.iter().filter(|other| other.name != node.name);
-    let is_current =
-        |status: &nbd_server::admin::Status| status.epoch > 0 && queries::has_current_disks(status);
+    let is_current = |status: &repl_cluster::admin::Status| {
+        status.epoch > 0 && queries::has_current_disks(status)
+    };
     is_data(&node)
         && !on_disk::is_running(&node.data_dir)
         && on_disk::has_history(node)

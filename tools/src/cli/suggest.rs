@@ -4,11 +4,11 @@ use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser};
-use nbd_server::config::Config;
 use repl_base::system::host::host_name;
+use repl_cluster::config::Config;
+use repl_cluster::host::shell::quoted;
 
 use super::Cli;
-use nbd_server::shell::quoted;
 
 /// Verbs of other tools, each group with the equivalent `replctl` verb.
 const VERBS: &[(&[&str], &str)] = &[

@@ -4,18 +4,18 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant, SystemTime};
 
 use clap::Args;
-use nbd_server::admin::client::Client;
-use nbd_server::admin::remote::OLDER_PAUSE;
-use nbd_server::admin::{Report, timestamp};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::activity::Counters;
-use nbd_server::internal::admin::feed::Look;
-use nbd_server::internal::admin::{Judgement, Request, Response, Silence, SilenceKind};
 use repl_base::Failure;
 use repl_base::nodes::queries::{NodeLink, Reply, ReplyWith, ask_each, connect, judge};
 use repl_base::ui::output::Reader;
 use repl_base::ui::status;
 use repl_base::ui::top::{Measured, Top};
+use repl_cluster::admin::activity::Counters;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::feed::Look;
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::remote::OLDER_PAUSE;
+use repl_cluster::admin::{Judgement, Report, Silence, SilenceKind, timestamp};
+use repl_cluster::config::{Config, Node};
 use serde::Serialize;
 
 use super::all::require_an_answer;

@@ -294,7 +294,7 @@ pub(super) enum Verb {
         expect_hold: bool,
         /// End only the hold with this id from suspend-io --max-hold, and fail if it has ended
         #[arg(long, value_name = "ID")]
-        hold: Option<nbd_server::internal::admin::hold::HoldId>,
+        hold: Option<repl_cluster::admin::hold::HoldId>,
     },
     /// Read every block on every node and compare checksums
     ///
@@ -660,7 +660,7 @@ fn ago(text: &str) -> Result<SystemTime, String> {
 
 /// Parses a rate in bytes per second.
 fn rate(text: &str) -> Result<u64, String> {
-    nbd_server::config::size::parse(text).map_err(|error| error.to_string())
+    repl_cluster::config::size::parse(text).map_err(|error| error.to_string())
 }
 
 impl Verb {

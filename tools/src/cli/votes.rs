@@ -1,15 +1,16 @@
 //! The verbs that decide whose votes and which history count: `promote`, `restore-vote` and
 //! `overrule-witness`.
 
-use nbd_server::admin::client::{Client, report_of};
-use nbd_server::admin::{Connection, Membership, PeerStatus, Report};
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::votes::Decision;
-use nbd_server::internal::admin::{LastHost, Request};
 use repl_base::Failure;
 use repl_base::nodes::queries;
 use repl_base::nodes::send::send_with_bar;
 use repl_base::ui::bar::Waiting;
+use repl_cluster::admin::client::{Client, report_of};
+use repl_cluster::admin::last_host::LastHost;
+use repl_cluster::admin::protocol::Request;
+use repl_cluster::admin::votes::Decision;
+use repl_cluster::admin::{Connection, Membership, PeerStatus, Report};
+use repl_cluster::config::{Config, Node, NodeRole};
 
 use super::requests::optional_report;
 use super::verb::PromoteArgs;

@@ -17,13 +17,13 @@ mod outcome;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
-use nbd_server::admin::client::as_it_runs;
-use nbd_server::config::{Config, Node};
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
 use repl_base::nodes::queries::is_new_cluster;
 use repl_base::system::host::host_name;
 use repl_base::ui::output::print;
+use repl_cluster::admin::client::as_it_runs;
+use repl_cluster::config::{Config, Node};
 
 use self::call::Call;
 use self::outcome::{Code, Outcome, Score};

@@ -5,17 +5,17 @@ mod lost;
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
-use nbd_server::admin::client::Client;
-use nbd_server::admin::{
-    Connection, DiskState, FindingKind, Membership, PeerStatus, Role, Status, VerifyResult,
-    VerifyRun, VolumeStatus,
-};
-use nbd_server::config::{Node, size};
-use nbd_server::internal::admin::{Request, Response};
 use repl_base::Failure;
 use repl_base::nodes::send::report_in;
 use repl_base::ui::bar;
 use repl_base::ui::output::{counted, print, to_json};
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::{
+    Connection, DiskState, FindingKind, Membership, PeerStatus, Role, Status, VerifyResult,
+    VerifyRun, VolumeStatus,
+};
+use repl_cluster::config::{Node, size};
 
 /// The interval between status requests.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -277,9 +277,9 @@ fn failure_reason(result: &VerifyResult, repair: bool) -> String {
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::admin::VerifyCounts;
+    use repl_cluster::admin::VerifyCounts;
 
-    use nbd_server::admin::VerifyStatus;
+    use repl_cluster::admin::VerifyStatus;
 
     use super::*;
     use repl_testing::{Site, assert_contains, verified};
@@ -339,7 +339,7 @@ mod tests {
     #[test]
     fn the_list_of_findings_says_when_it_is_incomplete() {
         let mut result = verified(1);
-        result.findings.push(nbd_server::admin::VerifyFinding {
+        result.findings.push(repl_cluster::admin::VerifyFinding {
             node: "pbx-b".into(),
             volume: "db".into(),
             block: 3,

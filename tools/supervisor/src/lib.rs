@@ -1,5 +1,5 @@
 //! The decisions of `replctl auto-failover`, as a state machine without I/O, clock or randomness.
-//! Only that program and the simulator use this crate. It is no interface.
+//! Only that program and the simulator use this crate.
 //!
 //! A driver passes an [`Observation`] to [`Supervisor::step`] at each change, and at
 //! [`Supervisor::deadline`]. It then applies [`Supervisor::exposure`], carries out the returned
@@ -61,5 +61,4 @@ pub use retreat::Standing;
 pub use time::Moment;
 
 /// The name under which the simulators of released versions import [`ObservedService`].
-#[doc(hidden)]
 pub type ServiceView = ObservedService;

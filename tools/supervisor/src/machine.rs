@@ -396,7 +396,6 @@ impl Supervisor {
     }
 
     /// Whether the result of the latest [`Action::CountCalls`] may permit a stop.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_count_awaited(&self) -> bool {
         self.calls.is_awaited

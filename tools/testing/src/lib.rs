@@ -12,8 +12,8 @@ mod skip;
 
 use std::path::PathBuf;
 
-use nbd_server::config::{Config, Node};
 use repl_base::system::port::Port;
+use repl_cluster::config::{Config, Node};
 use tempfile::TempDir;
 
 pub use repld::{MockRepld, add_volume, example_status, verified, write_lease};

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use nbd_server::config::{Config, Node};
+use repl_cluster::config::{Config, Node};
 use serde_json::Value;
 use tempfile::TempDir;
 

@@ -6,12 +6,12 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use nbd_server::admin::{
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::{
     AdminError, DiskState, ExitCode, Report, Role, Status, VerifyCounts, VerifyResult,
     WriteLeaseStatus, to_line,
 };
-use nbd_server::config::NodeRole;
-use nbd_server::internal::admin::{Request, Response};
+use repl_cluster::config::NodeRole;
 use repl_volume::create::{Contents, create};
 
 use super::Site;

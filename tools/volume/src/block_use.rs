@@ -7,12 +7,12 @@ use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use data_path::reactor::space_map::{self, Space};
 use fiemap::{Fiemap, FiemapExtentFlags as Flags};
-use nbd_server::config::Node;
-use nbd_server::internal::host::space_map::{self, Space};
 use nix::libc;
 use repl_base::system::anchor::{open_plain, path_of};
 use repl_base::system::mounts::Mounted;
+use repl_cluster::config::Node;
 use replicator::types::BLOCK_BYTES_U64;
 use rustix::fs::ResolveFlags;
 

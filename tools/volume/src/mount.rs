@@ -6,12 +6,12 @@ use std::io;
 use std::path::Path;
 use std::process::Command;
 
-use nbd_server::config::{Config, Node};
 use repl_base::Failure;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::mounts::Mounted;
 use repl_base::system::programs::{CHANGE, UNLIMITED, make_change, output, replctl};
 use repl_base::system::tree::cannot;
+use repl_cluster::config::{Config, Node};
 
 /// Runs `replctl attach ARGS...`, which has its own time-out.
 pub fn attach(config: &Config, node: &Node, args: &[impl AsRef<OsStr>]) -> Result<(), Failure> {

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use nbd_server::config::{Web, WebRead};
 use repl_base::system::mutex::lock;
+use repl_cluster::config::{Web, WebRead};
 
 use super::board::Board;
 use super::client::Client;

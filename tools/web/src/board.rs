@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nbd_server::admin::Report;
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::Silence;
-use nbd_server::internal::admin::activity::Minute;
-use nbd_server::internal::admin::points::Offer;
+use repl_cluster::admin::activity::Minute;
+use repl_cluster::admin::points::Offer;
+use repl_cluster::admin::{Report, Silence};
+use repl_cluster::config::{Config, Node};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 

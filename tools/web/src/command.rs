@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-use nbd_server::internal::host::child;
 use nix::sys::signal::Signal;
+use repl_cluster::host::child;
 
 /// The maximum output that is kept, enough for about 100,000 phones.
 pub(super) const OUTPUT_BYTES_MAX: u64 = 16 << 20;

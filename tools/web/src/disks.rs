@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::Report;
-use nbd_server::admin::client::Client;
-use nbd_server::admin::remote::OLDER_PAUSE;
-use nbd_server::config::Config;
-use nbd_server::internal::admin::activity::Minute;
-use nbd_server::internal::admin::feed::Look;
-use nbd_server::internal::admin::{Request, Response, Silence, SilenceKind};
 use repl_base::nodes::queries::NodeLink;
+use repl_cluster::admin::activity::Minute;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::feed::Look;
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::remote::OLDER_PAUSE;
+use repl_cluster::admin::{Report, Silence, SilenceKind};
+use repl_cluster::config::Config;
 
 use super::board::Board;
 

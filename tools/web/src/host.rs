@@ -6,10 +6,10 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
-use nbd_server::admin::{Event, EventKind, EventObject, timestamp};
-use nbd_server::config::{Config, Node};
-use nbd_server::history;
 use repl_base::system::mutex::lock;
+use repl_cluster::admin::{Event, EventKind, EventObject, timestamp};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::node::history;
 use repl_operate::relocate::{self, MoveArgs};
 use repl_volume::attach::{self, Attached};
 use tokio::time::timeout;

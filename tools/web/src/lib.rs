@@ -15,8 +15,6 @@
 //!
 //! Only this workspace uses this crate. Nothing here is an interface.
 
-#![allow(missing_docs)]
-
 #[macro_use]
 extern crate repl_base;
 
@@ -51,8 +49,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use nbd_server::config::{Config, Node, Web};
 use repl_base::Failure;
+use repl_cluster::config::{Config, Node, Web};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 

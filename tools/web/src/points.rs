@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::admin::points::Offer;
-use nbd_server::internal::admin::undo::UndoState;
+use repl_cluster::admin::points::Offer;
+use repl_cluster::admin::undo::UndoState;
 use repl_volume::undo::others;
 
 use super::board::Board;

@@ -14,7 +14,7 @@ use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::middleware::{map_request, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use nbd_server::config::WebRead;
+use repl_cluster::config::WebRead;
 use tokio::time::timeout;
 
 use super::app::App;
@@ -23,8 +23,8 @@ use super::responses::{BODY_TIMEOUT, Shared, html, message, to_page};
 use super::server::Peer;
 use super::sessions::{Cause, Session};
 use super::tls::ChannelBinding;
-use super::view::Controls;
-use super::{forms, hosts, view};
+use super::view::{self, Controls};
+use super::{forms, hosts};
 
 const STYLE: &str = include_str!("style.css");
 const SCRIPT: &str = include_str!("script.js");

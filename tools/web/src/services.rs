@@ -3,13 +3,13 @@
 use std::process::Command;
 use std::time::Duration;
 
-use nbd_server::config::{Config, Node, NodeRole, WebControl, WebService};
-use nbd_server::internal::config::full_unit_name;
 use nix::time::{ClockId, clock_gettime};
 use repl_base::system::systemd::Property::{
-    ActiveState, LoadState, StateChangeTimestampMonotonic, SubState,
+    self, ActiveState, LoadState, StateChangeTimestampMonotonic, SubState,
 };
-use repl_base::system::systemd::{self, Properties, Property};
+use repl_base::system::systemd::{self, Properties};
+use repl_cluster::config::service::full_unit_name;
+use repl_cluster::config::{Config, Node, NodeRole, WebControl, WebService};
 
 use super::command::{OUTPUT_BYTES_MAX, Said, run, shell, shortened};
 use super::facts::{Action, Service, State, Table};

@@ -80,7 +80,8 @@ impl Scene {
     }
 
     fn history(&self) -> Vec<String> {
-        let events = nbd_server::history::read_since(&self.config.nodes[0], std::time::UNIX_EPOCH);
+        let events =
+            repl_cluster::node::history::read_since(&self.config.nodes[0], std::time::UNIX_EPOCH);
         events.unwrap().iter().map(ToString::to_string).collect()
     }
 }

@@ -9,8 +9,8 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use hmac::{Hmac, KeyInit, Mac};
-use nbd_server::config::Web;
 use repl_base::system::mutex::lock;
+use repl_cluster::config::Web;
 use sha2::Sha256;
 
 use super::tls::ChannelBinding;
@@ -162,7 +162,7 @@ fn hex(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::config::WebRead;
+    use repl_cluster::config::WebRead;
 
     use super::*;
 

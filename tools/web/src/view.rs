@@ -16,8 +16,8 @@ mod undo;
 mod verdict;
 
 use maud::{DOCTYPE, Markup, html};
-use nbd_server::admin::{Report, Status};
-use nbd_server::internal::admin::{Judgement, primary_among};
+use repl_cluster::admin::primary::primary_among;
+use repl_cluster::admin::{Judgement, Report, Status};
 
 use self::text::name;
 use super::board::{Board, NodeInfo};

@@ -9,7 +9,7 @@ use benches::cloud_disk::{CloudDisk, Traffic};
 use benches::error::{BenchError, io_error};
 use benches::growth::Cost;
 use integration::past::{Replctl, Scratch, age, fill_points};
-use nbd_server::nbd::client::Uri;
+use repl_cluster::nbd_client::Uri;
 use tempfile::TempDir;
 use tools::cluster::{Cluster, Programs, Spec};
 use tools::demo::scratch_dir;

@@ -10,9 +10,9 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 use std::rc::Rc;
 
-use nbd_server::reactor::pool::{Pool, PoolBuffer};
-use nbd_server::reactor::ring::{Medium, Ring, Target};
-use nbd_server::reactor::sizes;
+use data_path::reactor::pool::{Pool, PoolBuffer};
+use data_path::reactor::ring::{Medium, Ring, Target};
+use data_path::reactor::sizes;
 use replicator::io::{AdminCommand, ClientOp, DiskError, DiskOp, Input, Output, WriteData};
 use replicator::memory::{Buffer, Memory, Purpose};
 use replicator::meta::config::Name;

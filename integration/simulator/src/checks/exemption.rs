@@ -1,9 +1,9 @@
 //! Decides from the log and the views when a Primary may have a lease without votes (O1, O2), and
 //! checks that each such lease stays true (O3).
 
-use replicator::internal::EXEMPTION_LEVEL;
 use replicator::types::{Epoch, Time};
 use replicator::view::{Membership, PeerView, Role, View};
+use replicator::wire::frame::vote::EXEMPTION_LEVEL;
 
 use super::log::LogChecker;
 use crate::model::node::Node;

@@ -1,6 +1,6 @@
 //! Checks that requests, queues, disk operations and memory stay within their bounds (P8).
 
-use replicator::internal::undo::RESERVED_BLOCKS;
+use replicator::disk::RESERVED_BLOCKS;
 use replicator::memory::{Memory, Purpose};
 use replicator::replica::{INCOMING_MAX, UNAPPLIED_MAX};
 use replicator::types::Time;

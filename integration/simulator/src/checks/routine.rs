@@ -3,9 +3,9 @@
 use std::mem::{Discriminant, discriminant};
 
 use replicator::Replica;
-use replicator::internal::undo::UndoView;
 use replicator::reservation::ReservationView;
 use replicator::types::VOLUMES_MAX;
+use replicator::undo::driver::UndoView;
 use replicator::view::{Diagnosis, View};
 use replicator::write_lease::LeaseView;
 

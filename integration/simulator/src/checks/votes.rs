@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use replicator::internal::{Distrust, DistrustReason, VoteNote};
+use replicator::meta::cautions::{Distrust, DistrustReason};
 use replicator::meta::config::majority;
 use replicator::meta::fences::FenceMarks;
 use replicator::types::*;
+use replicator::wire::frame::vote::VoteNote;
 use replicator::wire::frame::{Frame, Report};
 
 use super::fences::durable_mark;

@@ -1,9 +1,11 @@
 //! Faults of the undo file and the time of day, and the users of points. They do nothing in runs
 //! without undo.
 
-use replicator::internal::undo::{RingId, SHARING_LEVEL, UndoView};
 use replicator::io::{AdminCommand, DiskError};
 use replicator::types::BLOCK_BYTES;
+use replicator::undo::chunk::SHARING_LEVEL;
+use replicator::undo::driver::UndoView;
+use replicator::undo::geometry::RingId;
 use replicator::wire::hello::FEATURE_LEVEL;
 
 use super::targets::*;

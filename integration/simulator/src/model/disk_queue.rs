@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use replicator::internal::undo::UndoOp;
 use replicator::io::*;
 use replicator::memory::Buffer;
 use replicator::meta::volumes::Volumes;
 use replicator::types::*;
+use replicator::undo::driver::UndoOp;
 
 use super::block::{Block, Shared};
 use super::clock::SECOND;

@@ -1,11 +1,11 @@
 //! The disks of one node, and the lengths and owners of its store files. The core must extend or
 //! create a file before it accesses blocks there.
 
-use replicator::internal::undo::{NodeFile, NodeFiles};
 use replicator::io::DiskError;
 use replicator::meta::config::Name;
 use replicator::meta::volumes::Volumes;
 use replicator::types::VolumeId;
+use replicator::undo::files::{NodeFile, NodeFiles};
 
 use super::disk::{Disk, block_at};
 use super::undo::UndoFile;

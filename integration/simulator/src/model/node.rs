@@ -4,12 +4,13 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 
-use replicator::internal::undo::{UndoView, UnixMs};
 use replicator::io::*;
+use replicator::meta::bookmark::UnixMs;
 use replicator::meta::superblock::{COPIES, Superblock, copy_offset};
 use replicator::meta::volumes::Volumes;
 use replicator::store::sums::{BlockSum, SumTable, Table};
 use replicator::types::*;
+use replicator::undo::driver::UndoView;
 use replicator::view::{DiskState, PeerView, View};
 use replicator::wire::frame::Frame;
 use replicator::wire::hello::FEATURE_LEVEL;
@@ -56,7 +57,7 @@ pub(crate) enum NodeEvent {
     RestoreVote(AdminId),
     OverruleWitness(AdminId),
     ServiceSetUp(bool),
-    DiskStall(replicator::internal::Stall),
+    DiskStall(replicator::event::Stall),
     Undo(UndoCall),
     Bookmark(AdminId),
     /// A frame arrives a second time at this end of a connection.

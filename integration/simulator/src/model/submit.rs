@@ -1,7 +1,7 @@
 //! The driver's part in passing a client request to the core.
 
 use replicator::Replica;
-use replicator::internal::Event;
+use replicator::event::Event;
 use replicator::io::*;
 use replicator::memory::Purpose;
 use replicator::types::*;

@@ -2,8 +2,10 @@
 
 use std::ops::Range;
 
-use replicator::internal::undo::*;
 use replicator::types::BLOCK_BYTES_U64;
+use replicator::undo::contents::Contents;
+use replicator::undo::driver::*;
+use replicator::undo::geometry::RingId;
 
 use super::disk::{Disk, Reading, block_at};
 

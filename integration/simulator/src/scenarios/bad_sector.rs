@@ -1,8 +1,8 @@
 //! One unreadable sector costs one block, although the disk fails adjacent reads together. A block
 //! that no node has counts against none of them.
 
-use replicator::internal::undo::{UndoTimes, UndoView};
 use replicator::types::VolumeId;
+use replicator::undo::driver::{UndoTimes, UndoView};
 use replicator::view::LostRun;
 
 use super::invalidate::without_room;

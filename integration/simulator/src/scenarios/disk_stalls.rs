@@ -1,6 +1,6 @@
 //! A Primary whose disks hang demotes itself only for a peer whose disks answer (D7).
 
-use replicator::internal::Stall;
+use replicator::event::Stall;
 use replicator::view::Membership;
 
 use super::*;

@@ -1,7 +1,7 @@
 //! The only member continues without votes (O1), until one of the endings of O2.
 
-use replicator::internal::EXEMPTION_LEVEL;
 use replicator::view::Membership;
+use replicator::wire::frame::vote::EXEMPTION_LEVEL;
 
 use super::forced_promotion::force_and_wait;
 use super::*;

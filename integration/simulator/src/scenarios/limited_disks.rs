@@ -1,6 +1,6 @@
 //! Commits stay short while a copy, a verification or a resync uses the disks' whole bandwidth.
 
-use replicator::internal::undo::UndoTimes;
+use replicator::undo::driver::UndoTimes;
 use replicator::view::Membership;
 
 use super::verify::VERIFY;

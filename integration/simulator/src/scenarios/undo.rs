@@ -4,8 +4,11 @@
 mod released;
 mod sharing;
 
-use replicator::internal::undo::*;
 use replicator::io::DiskError;
+use replicator::undo::chunk::SHARING_LEVEL;
+use replicator::undo::driver::*;
+use replicator::undo::geometry::RingId;
+use replicator::undo::point::Point;
 
 use super::resync::{fill_the_journal, past_the_journal};
 use super::*;

@@ -1,7 +1,8 @@
 //! Two data nodes and a witness whose vote must not count: after a forced promotion (D6), when it
 //! runs twice (X1, X2), and when it remembers records that no data node has (X3).
 
-use replicator::internal::{Ailment, Votes};
+use replicator::status::ailment::Ailment;
+use replicator::view::votes::Votes;
 use replicator::view::{Health, Membership};
 
 use super::forced_promotion::force_and_wait;

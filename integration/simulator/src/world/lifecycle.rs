@@ -122,14 +122,14 @@ impl Cluster {
             )
         });
         let mut replica = Replica::open(config, recovered, memory, now, seed);
-        let supervised = replicator::internal::Event::Supervised {
+        let supervised = replicator::event::Event::Supervised {
             starts_early: self.options.early,
             promotes: false,
         };
         replica.on_event(now, supervised);
         let is_wanted = self.options.continues_alone;
         self.nodes[node].continues_alone = is_wanted;
-        replica.on_event(now, replicator::internal::Event::ContinueAlone(is_wanted));
+        replica.on_event(now, replicator::event::Event::ContinueAlone(is_wanted));
         self.open_undo(node, &mut replica, now);
         self.nodes[node].view = self.nodes[node].numbering.view_from_core(replica.view());
         self.nodes[node].replica = Some(Box::new(replica));

@@ -1,12 +1,12 @@
 //! Sends and receives frames, and opens, closes and cuts connections.
 
 use replicator::Replica;
-use replicator::internal::VoteNote;
 use replicator::io::{DropReason, Input};
 use replicator::journal::batch::{self, Header};
 use replicator::memory::{Buffer, Purpose};
 use replicator::types::*;
 use replicator::view::Membership;
+use replicator::wire::frame::vote::VoteNote;
 use replicator::wire::frame::{Frame, ReservationStep};
 
 use super::cluster::Cluster;

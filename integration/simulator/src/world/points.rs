@@ -2,8 +2,11 @@
 
 use std::ops::Range;
 
-use replicator::internal::undo::*;
 use replicator::io::DiskError;
+use replicator::undo::catalogue::PointError;
+use replicator::undo::driver::*;
+use replicator::undo::files::{NodeFile, NodeFiles};
+use replicator::undo::point::Point;
 
 use super::cluster::Cluster;
 use crate::checks::undo::{Reader, unerased_block};

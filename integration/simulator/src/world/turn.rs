@@ -1,16 +1,14 @@
 //! One turn of a node, as the driver's contract prescribes: all events, `end_turn`, all outputs.
 
-use replicator::internal::Event;
+use replicator::event::Event;
 use replicator::io::*;
 use replicator::types::{AdminId, Time};
 use replicator::view::{Role, Suspended, View};
-
 use replicator::{AckPolicy, Replica};
 
 use super::cluster::Cluster;
 use super::undo::cuts_rewind;
 use crate::checks::{leases, limits, progress, routine, votes};
-
 use crate::model::clock::SECOND;
 use crate::model::memory::{SimBuffer, SimMemory};
 use crate::model::node::NodeEvent;

@@ -2,11 +2,11 @@
 //! rewind.
 
 use replicator::Replica;
-use replicator::internal::Event;
-use replicator::internal::undo::*;
+use replicator::event::Event;
 use replicator::io::AdminCommand;
 use replicator::memory::Buffer;
 use replicator::types::*;
+use replicator::undo::driver::*;
 
 use super::cluster::Cluster;
 use crate::checks::undo::check_format;

@@ -2,7 +2,7 @@
 //! a claim, and reports both to the checkers.
 
 use replicator::Replica;
-use replicator::internal::Event as CoreEvent;
+use replicator::event::Event as CoreEvent;
 use replicator::types::{AdminId, Time};
 use replicator::view::Role;
 use replicator::write_lease::{Claim, TakeRefusal, WriterEvent};
@@ -254,7 +254,6 @@ impl Cluster {
                     history.write_leases.on_dropped(&request, &history.batches);
                 }
             }
-            _ => panic!("the simulator does not handle {event:?}"),
         }
     }
 

@@ -1,9 +1,9 @@
 //! `replctl move` puts the service on the chosen node, or refuses before it stops anything.
 
-use nbd_server::admin::client::Client as Admin;
-use nbd_server::admin::service::{Move, ServiceRequest};
-use nbd_server::admin::{Request, Response};
-use nbd_server::config::Config;
+use repl_cluster::admin::client::Client as Admin;
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::service::{Move, ServiceRequest};
+use repl_cluster::config::Config;
 
 use super::*;
 
@@ -25,7 +25,7 @@ impl Drop for Guarded {
 fn service_request(scene: &Scene, from: usize, to: usize, request: ServiceRequest) -> Response {
     let config = Config::load(scene.cluster.config()).expect("the config");
     let client = Admin::connect_remote(&config, &config.nodes[from], &config.nodes[to]);
-    let answer = client.and_then(|mut client| client.call(&Request::Service { request }));
+    let answer = client.and_then(|mut client| client.request(&Request::Service { request }));
     answer.expect("an answer")
 }
 

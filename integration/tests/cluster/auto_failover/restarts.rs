@@ -3,8 +3,8 @@
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
-use nbd_server::admin::client::report_of;
-use nbd_server::config::Config;
+use repl_cluster::admin::client::report_of;
+use repl_cluster::config::Config;
 use tools::cluster::Host;
 
 use super::moves::{Guarded, await_ready};

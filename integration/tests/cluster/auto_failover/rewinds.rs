@@ -29,7 +29,7 @@ fn the_service_waits_for_the_end_of_a_rewind_and_the_primary_can_move_meanwhile(
     for at in 0..3 {
         crate::write_leases::await_report(&mut failover.scene, at, "auto-failover reports", |r| {
             r.rewinds().count() == 2
-                && r.service_state
+                && r.service
                     .as_ref()
                     .is_some_and(|service| service.phase.is_some())
         });

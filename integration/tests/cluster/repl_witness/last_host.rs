@@ -1,8 +1,8 @@
 //! The only member continues without the witness. The simulator has the rules; these tests cover the
 //! setting, the verdict and the confirmation.
 
-use nbd_server::admin::Report;
-use nbd_server::admin::client::report_of;
+use repl_cluster::admin::Report;
+use repl_cluster::admin::client::report_of;
 
 use super::*;
 

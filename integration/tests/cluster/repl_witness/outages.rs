@@ -1,7 +1,7 @@
 //! Events that must not cost a pair an outage: closed connections, a clean stop of the Secondary,
 //! and a witness that is far away. The simulator has the rules; these tests cover the daemons.
 
-use nbd_server::restart;
+use repl_cluster::restart;
 
 use super::*;
 

@@ -6,8 +6,8 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 
 use replicator::ReplicaConfig;
-use replicator::internal::undo::Bookmark;
 use replicator::io::{AdminCommand, DropReason};
+use replicator::meta::bookmark::Bookmark;
 use replicator::types::{NodeId, RecordId, Time, VolumeId};
 use replicator::wire::numbers::Numbers;
 use replicator::write_lease::{Claim, ClaimRefusal, TakeRefusal};

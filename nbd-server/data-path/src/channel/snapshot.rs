@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use replicator::internal::MajorityContact;
-use replicator::internal::undo::UndoView;
 use replicator::meta::volumes::Volumes;
 use replicator::reservation::ReservationView;
 use replicator::types::{NODES_MAX, NodeId, Time, VOLUMES_MAX};
+use replicator::undo::driver::UndoView;
+use replicator::view::contact::MajorityContact;
 use replicator::view::{Diagnosis, View};
 use replicator::write_lease::LeaseView;
 

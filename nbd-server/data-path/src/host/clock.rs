@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
-use replicator::internal::undo::UnixMs;
+use replicator::meta::bookmark::UnixMs;
 use replicator::types::Time;
 
 /// Returns the current time on the core's clock. CLOCK_BOOTTIME also advances during a suspend.

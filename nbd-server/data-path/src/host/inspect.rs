@@ -35,7 +35,6 @@ pub fn next_data(file: impl AsFd, offset: u64) -> Option<u64> {
 
 /// The type of object that a path leads to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Kind {
     /// The path does not exist, or is a dangling link.
     Missing,

@@ -56,7 +56,6 @@ impl AsFd for DataDirLock {
 
 /// The reason why the lock on a data directory could not be taken.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LockError {
     /// Another process holds the lock.
     #[error(
@@ -82,7 +81,6 @@ pub enum LockError {
 
 impl DataDirLock {
     /// Wraps the lock that the previous program of this process left open.
-    #[doc(hidden)]
     pub fn inherited(fd: OwnedFd) -> Self {
         Self { file: fd.into() }
     }
@@ -149,7 +147,6 @@ pub enum User {
 
 /// The reason why a file or device cannot be claimed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ClaimError {
     /// Another process uses the file or device.
     #[error(

@@ -13,7 +13,6 @@ use crate::host::lossy;
 
 /// A loop device that can write to a file or device of this node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct WritableLoop {
     /// The loop device, such as `/dev/loop3`.
     pub device: PathBuf,

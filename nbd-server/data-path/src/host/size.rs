@@ -4,7 +4,6 @@ const UNITS: [(&str, u32); 4] = [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 
 
 /// An error in parsing a size.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SizeError {
     /// The text is not a number with an optional known unit.
     #[error("{0:?} is not a size; use a number with KiB, MiB, GiB or TiB, for example \"8GiB\"")]

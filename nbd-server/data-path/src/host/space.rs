@@ -11,7 +11,6 @@ use crate::host::{mounts, size};
 
 /// A file system that has less free space than some files on it can take.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Shortage {
     /// The files.
     pub files: Vec<PathBuf>,

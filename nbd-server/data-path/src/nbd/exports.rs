@@ -10,7 +10,6 @@ use super::terms::Headers;
 pub struct ExportIndex(pub usize);
 
 /// Separates a volume's name from the claim of its write lease in an export name.
-#[doc(hidden)]
 pub const CLAIM_SEPARATOR: char = '@';
 
 const REWINDING: &str =
@@ -18,7 +17,6 @@ const REWINDING: &str =
 
 /// An option that names an export, and whose answer depends on the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct ExportQuery {
     /// The export name, with the claim if it has one.
     pub export: String,
@@ -63,7 +61,6 @@ pub struct ExportTable {
 
 /// An error in building an [`ExportTable`].
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum ExportTableError {
     /// An export has the empty name, which is reserved for the default export.
     #[error("an export needs a name")]
@@ -129,7 +126,6 @@ impl ExportTable {
 
     /// Allows export names with a claim. The owner of each session must then judge every name: see
     /// [`Session::export_query`](super::Session::export_query).
-    #[doc(hidden)]
     pub fn take_claims(&mut self) {
         self.takes_claims = true;
     }
@@ -146,7 +142,6 @@ impl ExportTable {
     }
 
     /// Names the exports that have an unfinished rewind. Only a claim opens them.
-    #[doc(hidden)]
     pub fn set_rewinding(&mut self, names: Vec<String>) {
         self.rewinding = names;
     }

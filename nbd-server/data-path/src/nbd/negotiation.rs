@@ -42,7 +42,6 @@ pub enum NegotiationEvent {
 
 /// The reason why a negotiation ended without an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum CloseReason {
     /// The client sent ABORT. This is not an error.
     #[error("the client ended the negotiation")]

@@ -145,7 +145,6 @@ impl Session {
 
     /// Returns the option that the next call of [`negotiate`](Self::negotiate) answers. The caller
     /// must first judge it, and put the verdict into the [`ExportTable`].
-    #[doc(hidden)]
     pub fn export_query(&self) -> Option<&ExportQuery> {
         match &self.phase {
             Phase::Negotiation(negotiation, _) => negotiation.export_query.as_ref(),

@@ -117,7 +117,6 @@ pub enum Op {
 
 /// The reason why a connection in transmission must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum FatalReason {
     /// A request does not start with its magic number.
     #[error("request has the wrong magic number {0:#010x}")]

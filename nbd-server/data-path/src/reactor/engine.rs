@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use replicator::Replica;
-use replicator::internal::Event as CoreEvent;
+use replicator::event::Event as CoreEvent;
 use replicator::io::{AdminCommand, Answer, ClientError, ClientOp, Input, Output, READ_BYTES_MAX};
 use replicator::memory::{Memory, Purpose};
 use replicator::meta::volumes::Volumes;

@@ -20,7 +20,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use replicator::internal::{Event as CoreEvent, Stall};
+use replicator::event::{Event as CoreEvent, Stall};
 use replicator::io::{AdminCommand, DiskOp, Input, LogLevel, LogLine, Output};
 use replicator::meta::superblock::VolumeRecord;
 use replicator::meta::volumes::Volumes;

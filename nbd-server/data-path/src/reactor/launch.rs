@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 
-use replicator::internal::Event;
+use replicator::event::Event;
 use replicator::recover::{RecoverError, Recovered, recover_with};
 use replicator::store::sums;
 use replicator::types::Time;
@@ -20,8 +20,9 @@ use super::holes::Mapper;
 use super::pool::{Pool, PoolBuffer};
 use super::record::Recorder;
 use super::ring::{Ring, RingError};
-use super::summary;
-use super::{Ground, MEMORY_BYTES_MIN, OPERATIONS_MAX, ReactorError, data_path_bytes, sizes};
+use super::{
+    Ground, MEMORY_BYTES_MIN, OPERATIONS_MAX, ReactorError, data_path_bytes, sizes, summary,
+};
 use crate::channel::{DataEnd, UndoParams};
 
 /// Another process that holds the memory for the data path, and frees it as this one takes it.

@@ -63,7 +63,6 @@ mod submission;
 pub mod summary;
 pub mod tag;
 pub mod tcp_info;
-#[doc(hidden)]
 pub mod thin;
 pub mod trouble;
 mod undo_file;

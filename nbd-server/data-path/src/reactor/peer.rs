@@ -8,10 +8,10 @@
 use std::collections::VecDeque;
 
 use nix::errno::Errno;
-use replicator::internal::{SHORT_BATCH_LEVEL, encode_short};
 use replicator::io::Input;
 use replicator::memory::{Buffer, Memory, Purpose};
 use replicator::types::*;
+use replicator::wire::frame::codec::{SHORT_BATCH_LEVEL, encode_short};
 use replicator::wire::frame::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES, Frame, FrameError, FrameHeader, encode,
 };

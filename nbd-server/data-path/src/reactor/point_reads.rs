@@ -9,9 +9,9 @@ use std::ops::Range;
 use std::os::fd::AsRawFd;
 
 use io_uring::{IoUring, opcode, types};
-use replicator::internal::undo::{FileRead, NodeFile, NodeFiles};
 use replicator::io::DiskError;
 use replicator::types::BLOCK_BYTES;
+use replicator::undo::files::{FileRead, NodeFile, NodeFiles};
 
 /// The most reads in flight, and their total size.
 const READS_MAX: u32 = 128;

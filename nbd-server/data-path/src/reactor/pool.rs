@@ -31,7 +31,6 @@ const SHARES: usize = 6;
 const CONNECTIONS: usize = 5;
 
 /// The amount of memory that [`Pool::with_source`] faults in at a time.
-#[doc(hidden)]
 pub const PIECE_BYTES: usize = 4 << 20;
 
 /// Debug builds fill freed blocks with this byte.

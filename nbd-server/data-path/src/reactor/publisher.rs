@@ -6,11 +6,11 @@
 use std::mem::discriminant;
 use std::sync::{Arc, Mutex};
 
-use replicator::internal::MajorityContact;
-use replicator::internal::undo::UndoView;
 use replicator::meta::volumes::Volumes;
 use replicator::reservation::ReservationView;
 use replicator::types::{Time, VOLUMES_MAX};
+use replicator::undo::driver::UndoView;
+use replicator::view::contact::MajorityContact;
 use replicator::view::{Diagnosis, View};
 use replicator::write_lease::LeaseView;
 use tokio::sync::mpsc::UnboundedSender;
@@ -33,7 +33,6 @@ const VIEW_NANOS: u64 = 1_000_000;
 const TRIES: u32 = 1000;
 
 /// The parts of a [`Snapshot`] whose change makes a new one due.
-#[expect(missing_docs, reason = "`Snapshot` documents these fields")]
 pub struct State<'a> {
     pub view: View,
     pub diagnosis: Diagnosis,

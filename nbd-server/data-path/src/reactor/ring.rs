@@ -122,9 +122,7 @@ pub fn is_closed(result: Result<u32, Errno>) -> bool {
 }
 
 /// Returns whether this error from the setup of an io_uring means that the host lacks or forbids it.
-/// A lack of memory or descriptors passes, and must not leave a node on the slower engine. This
-/// function is no interface.
-#[doc(hidden)]
+/// A lack of memory or descriptors passes, and must not leave a node on the slower engine.
 pub fn is_refusal(error: &io::Error) -> bool {
     // The sysctl and seccomp give EPERM, and SELinux gives EACCES.
     matches!(
@@ -249,8 +247,7 @@ impl<T: Copy> Ring<T> {
         })
     }
 
-    /// Returns the engine. This method is no interface.
-    #[doc(hidden)]
+    /// Returns the engine.
     pub fn engine(&self) -> IoEngine {
         match self.driver {
             Driver::Uring(_) => IoEngine::IoUring,
@@ -258,9 +255,7 @@ impl<T: Copy> Ring<T> {
         }
     }
 
-    /// Names the engine for the log and for `check`, with the reason if it is not the fastest. This
-    /// method is no interface.
-    #[doc(hidden)]
+    /// Names the engine for the log and for `check`, with the reason if it is not the fastest.
     pub fn describe_engine(&self) -> String {
         let detail = match &self.driver {
             Driver::Uring(uring) if uring.defers_work => "with SINGLE_ISSUER and DEFER_TASKRUN",

@@ -54,7 +54,6 @@ struct Query {
 
 ioctl_readwrite_bad!(
     /// `FS_IOC_GETFSMAP`.
-    #[doc(hidden)]
     get_fsmap,
     request_code_readwrite!(b'X', 59, size_of::<Head>()),
     Query

@@ -13,8 +13,9 @@ use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
 use nix::sys::eventfd::EventFd;
-use replicator::internal::undo::{Contents, Found};
 use replicator::io::DiskError;
+use replicator::undo::contents::Contents;
+use replicator::undo::driver::Found;
 
 use super::backing_files::disk_error;
 use super::file::{OpenError, OpenedFile};

@@ -79,19 +79,16 @@ impl Channel {
     }
 
     /// Whether the peer has sent close_notify.
-    #[doc(hidden)]
     pub fn is_closed(&self) -> bool {
         self.closed
     }
 
     /// See [`Records::close`].
-    #[doc(hidden)]
     pub fn close(&mut self) -> Vec<u8> {
         self.records.close()
     }
 
     /// Assembles a channel from the parts that [`Self::into_parts`] lists.
-    #[doc(hidden)]
     pub fn from_parts(records: Records, opened: Vec<u8>, sealed: Vec<u8>) -> Self {
         Self {
             records,

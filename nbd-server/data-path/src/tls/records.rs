@@ -44,7 +44,6 @@ pub const KEY_UPDATE: [u8; 5] = [24, 0, 0, 1, 0];
 
 /// The reason why an encrypted connection ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RecordError {
     /// The peer sent close_notify.
     #[error("closed by the other side")]
@@ -192,7 +191,6 @@ pub struct Opened {
 
 impl Records {
     /// Creates the record layer of a client.
-    #[doc(hidden)]
     pub fn client(
         (secrets, keys): (ExtractedSecrets, KernelConnection<ClientConnectionData>),
     ) -> Option<Self> {
@@ -200,7 +198,6 @@ impl Records {
     }
 
     /// Creates the record layer of a server.
-    #[doc(hidden)]
     pub fn server(
         (secrets, keys): (ExtractedSecrets, KernelConnection<ServerConnectionData>),
     ) -> Option<Self> {

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::admin::activity::{Counters, MINUTES, Minute};
+use repl_cluster::admin::activity::{Counters, MINUTES, Minute};
 
 const MINUTE_MS: u64 = 60_000;
 

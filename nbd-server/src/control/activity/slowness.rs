@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use repl_cluster::admin::activity::Counters;
+use repl_cluster::admin::{Finding, PeerStatus, Role, Severity, Status, Suspended, load};
+use repl_cluster::config::Config;
+
 use super::episode::{Episode, Sample};
-use crate::admin::activity::Counters;
-use crate::admin::{Finding, PeerStatus, Role, Severity, Status, Suspended, load};
-use crate::config::Config;
 
 /// A link is congested if bytes stay in it for this long. TCP delays an acknowledgement for less.
 pub(super) const LINK_DELAY: Duration = Duration::from_millis(250);
@@ -141,8 +142,8 @@ impl Slowness {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::{Code, Membership};
     use crate::control::testing::Bench;
+    use repl_cluster::admin::{Code, Membership};
 
     #[test]
     fn a_late_peer_degrades_the_primary_at_once_only_if_its_link_is_congested() {

@@ -5,17 +5,17 @@
 
 use std::time::Duration;
 
+use repl_cluster::admin::adjusted::{Line, Meaning};
+use repl_cluster::admin::remote::{Obstacle, try_connection};
+use repl_cluster::admin::{AdminError, ExitCode};
+use repl_cluster::config::Config;
+use repl_cluster::host::threads::spawn_awaited;
+use repl_cluster::tls::identity::Identity;
 use replicator::types::NodeId;
 use replicator::view::Membership;
 
 use super::Reload;
-use crate::admin::adjusted::{Line, Meaning};
-use crate::admin::remote::{Obstacle, try_connection};
-use crate::admin::{AdminError, ExitCode};
-use crate::config::Config;
 use crate::control::common::next_start::refused;
-use crate::host::threads::spawn_awaited;
-use crate::tls::identity::Identity;
 
 /// How long the tests of all peers may take. Clients wait 10 s for a dry run.
 const TEST_TIMEOUT: Duration = Duration::from_secs(7);

@@ -2,11 +2,11 @@
 
 use std::cell::Cell;
 
+use data_path::channel::Command;
+use repl_cluster::admin::Role;
 use replicator::view::{ConnectionState, Membership};
 
 use super::*;
-use crate::admin::Role;
-use crate::channel::Command;
 use crate::control::testing::{Bench, peer};
 
 #[derive(Default)]

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use replicator::internal::undo::UndoView;
+use repl_cluster::admin::adjusted::Line;
+use repl_cluster::admin::undo::{UndoState, keep_text, range_text};
+use repl_cluster::admin::{AdminError, DiskState, explain_undo_fault};
+use repl_cluster::config::undo::UndoFile;
+use repl_cluster::config::{Config, size};
 use replicator::types::Time;
+use replicator::undo::driver::UndoView;
 
 use super::Adjusted;
-use crate::admin::adjusted::Line;
-use crate::admin::undo::{UndoState, keep_text, range_text};
-use crate::admin::{AdminError, DiskState, explain_undo_fault};
-use crate::config::undo::UndoFile;
-use crate::config::{Config, size};
 use crate::control::common::Context;
 use crate::control::common::deadlines::time_until;
 use crate::control::common::next_start::{lost_points, refused};

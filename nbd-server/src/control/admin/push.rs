@@ -3,14 +3,15 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use repl_cluster::admin::Health;
+use repl_cluster::admin::facts::Facts;
+use repl_cluster::admin::protocol::Response;
+use repl_cluster::admin::repeats::Codec;
+use repl_cluster::host::ticks::tick;
+
 use super::{Handler, TICK, send_with};
-use crate::admin::Health;
-use crate::admin::facts::Facts;
-use crate::admin::protocol::Response;
-use crate::admin::repeats::Codec;
 use crate::control::common::Context;
 use crate::control::runtime::Socket;
-use crate::host::ticks::tick;
 
 /// How often unchanged facts are repeated, with their new ages.
 const FACTS_PERIOD: Duration = Duration::from_secs(30);

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use crate::admin::Finding;
+use repl_cluster::admin::Finding;
+use repl_cluster::host::clock::now_ms;
+use repl_cluster::host::path_watch::PathWatch;
+use repl_cluster::node::attached::waiting::held_devices;
+use repl_cluster::node::attached::{UsedDevice, watch_records, watched_devices};
+
 use crate::control::common::{Subject, on_mounts, or_last};
-use crate::host::clock::now_ms;
-use crate::host::path_watch::PathWatch;
-use crate::node::attached::waiting::held_devices;
-use crate::node::attached::{UsedDevice, watch_records, watched_devices};
 
 /// How often the devices are checked.
 pub(super) const PERIOD: Duration = Duration::from_secs(1);

@@ -3,10 +3,11 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::admin::faults;
-use crate::config::NodeRole;
+use repl_cluster::admin::faults;
+use repl_cluster::config::NodeRole;
+use repl_cluster::host::disk_probe::{self, Fault, HANG_TIMEOUT};
+
 use crate::control::common::Context;
-use crate::host::disk_probe::{self, Fault, HANG_TIMEOUT};
 
 pub(super) async fn watch(cx: Rc<Context>) {
     let paths = || {

@@ -9,15 +9,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nix::sys::statvfs::{FsFlags, statvfs};
+use repl_cluster::admin::{Finding, Role, Severity, faults, undo_kept};
+use repl_cluster::config::{Config, ConfigError};
+use repl_cluster::host::file_id::FileId;
+use repl_cluster::host::memo::Memo;
+use repl_cluster::host::path_watch::PathWatch;
+use repl_cluster::node::running;
+use repl_cluster::tls::identity::Identity;
 
-use crate::admin::{Finding, Role, Severity, faults, undo_kept};
-use crate::config::{Config, ConfigError};
 use crate::control::common::{Probes, Subject};
-use crate::host::file_id::FileId;
-use crate::host::memo::Memo;
-use crate::host::path_watch::PathWatch;
-use crate::node::running;
-use crate::tls::identity::Identity;
 
 const DATA_PERIOD: Duration = Duration::from_secs(1);
 const SPACE_PERIOD: Duration = Duration::from_secs(2);

@@ -5,15 +5,15 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use repl_cluster::admin::{Finding, faults, path_faults};
+use repl_cluster::config::{NodeRole, programs};
+use repl_cluster::host::path_watch::PathWatch;
+use repl_cluster::host::{net, program};
+use repl_cluster::node::migration::{self, Progress};
+use repl_cluster::node::sandbox;
+
 use super::unknown::keeping_last;
-use crate::admin::{Finding, faults, path_faults};
-use crate::config::{NodeRole, programs};
 use crate::control::common::{Probes, Subject};
-use crate::host::net;
-use crate::host::path_watch::PathWatch;
-use crate::host::program;
-use crate::node::migration::{self, Progress};
-use crate::node::sandbox;
 
 const PERIOD: Duration = Duration::from_secs(2);
 
@@ -82,7 +82,7 @@ fn missing_programs(subject: &Subject) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::Membership;
+    use repl_cluster::admin::Membership;
 
     #[test]
     fn the_finding_of_a_finished_move_does_not_return_when_a_node_leaves() {

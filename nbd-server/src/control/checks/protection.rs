@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use repl_cluster::node::protection;
+
 use super::unknown::keeping_last;
 use crate::control::common::Probes;
-use crate::node::protection;
 
 const PERIOD: Duration = Duration::from_secs(2);
 

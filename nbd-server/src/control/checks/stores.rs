@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::admin::{Finding, faults};
+use repl_cluster::admin::{Finding, faults};
+use repl_cluster::host::loops::writable_loop;
+use repl_cluster::host::path_watch::PathWatch;
+
 use crate::control::common::{Probes, Subject};
-use crate::host::loops::writable_loop;
-use crate::host::path_watch::PathWatch;
 
 /// How often the loop devices are listed.
 const PERIOD: Duration = Duration::from_secs(1);

@@ -4,9 +4,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use replicator::internal::undo::UndoView;
+use repl_cluster::config::undo::UndoFile;
+use replicator::undo::driver::UndoView;
 
-use crate::config::undo::UndoFile;
 use crate::control::common::Context;
 
 const PERIOD: Duration = Duration::from_secs(1);

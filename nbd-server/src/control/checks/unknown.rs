@@ -2,7 +2,8 @@
 
 use std::io;
 
-use crate::admin::Finding;
+use repl_cluster::admin::Finding;
+
 use crate::control::common::{Subject, or_last};
 
 /// While `check` fails, its last finding stays, and a notice names the `input` and the error.
@@ -20,8 +21,8 @@ pub(super) fn keeping_last(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::Code;
-    use crate::node::protection::{record_path, unfinished};
+    use repl_cluster::admin::Code;
+    use repl_cluster::node::protection::{record_path, unfinished};
 
     #[test]
     fn a_damaged_record_ends_no_finding_but_a_removed_one_does() {

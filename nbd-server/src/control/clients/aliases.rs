@@ -9,11 +9,10 @@ use std::net::IpAddr;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use repl_cluster::host::lossy;
+use repl_cluster::host::threads::spawn;
 use rustls::pki_types::DnsName;
 use tokio::sync::watch;
-
-use crate::host::lossy;
-use crate::host::threads::spawn;
 
 /// The most names in a certificate.
 const NAMES_MAX: usize = 64;
@@ -49,7 +48,7 @@ impl Aliases {
             let _ = tokio::time::timeout(left, lookup.answer.changed()).await;
             table = format!("{table}\n{}", *lookup.answer.borrow());
         }
-        let host = crate::host::name().unwrap_or_default();
+        let host = repl_cluster::host::name().unwrap_or_default();
         names(&host, &table, address)
     }
 

@@ -4,16 +4,17 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
+use data_path::channel::Stream;
+use data_path::nbd::ExportIndex;
+use nix::sys::socket::getsockopt;
+use nix::sys::socket::sockopt::PeerCredentials;
+use repl_cluster::host::nbd_client::{Client, Peer};
+use repl_cluster::host::send_queues::SocketId;
+use repl_cluster::node::attached::plain;
 
-use crate::channel::Stream;
 use crate::control::common::Context;
 use crate::control::runtime::{self, Socket};
 use crate::control::store_changes::flag_file;
-use crate::host::nbd_client::{Client, Peer};
-use crate::host::send_queues::SocketId;
-use crate::nbd::ExportIndex;
-use crate::node::attached::plain;
 
 /// How long the search for its process may delay a client.
 const SEARCH_LIMIT: Duration = Duration::from_secs(2);

@@ -6,19 +6,21 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
+use data_path::channel::{
+    Command, DataHandle, EarlyStart, Opening, Snapshot, Stream, Taking, ToData,
+};
+use data_path::nbd::exports::{CLAIM_SEPARATOR, ExportQuery};
+use repl_cluster::admin::lease::{KnownRecord, Lease};
+use repl_cluster::admin::{AdminError, ExitCode, WriteLeaseStatus};
+use repl_cluster::host::clock::now as boottime;
+use repl_cluster::nbd_client::claim::OpenError;
 use replicator::types::{RecordId, VOLUMES_MAX, VolumeId};
 use replicator::write_lease::{Claim, ClaimRefusal, LeaseNumber, TakeRefusal};
 use tokio::sync::oneshot;
 
 use super::Clients;
-use crate::admin::lease::{KnownRecord, Lease};
-use crate::admin::{AdminError, ExitCode, WriteLeaseStatus};
-use crate::channel::{Command, DataHandle, EarlyStart, Opening, Snapshot, Stream, Taking, ToData};
 use crate::control::common::deadlines::{deadline_in, time_until};
 use crate::control::common::{ANSWER_TIMEOUT, await_data_thread};
-use crate::host::clock::now as boottime;
-use crate::nbd::client::claim::OpenError;
-use crate::nbd::exports::{CLAIM_SEPARATOR, ExportQuery};
 
 /// The control thread's state of the write leases.
 #[derive(Debug, Default)]
@@ -306,7 +308,7 @@ mod tests {
             "}]",
             "}, { name = \"rec\", size = \"1MiB\", read_only = true }]",
         );
-        bench.publish(|s| s.volumes = crate::startup::configured_volumes(&two).into());
+        bench.publish(|s| s.volumes = repl_cluster::startup::configured_volumes(&two).into());
         bench.configure(|config| *config = two);
         assert_eq!(
             [found(""), found("rec"), found("db")],
@@ -321,7 +323,7 @@ mod tests {
         let export = format!("rec@{:032}.17.00f00d", 1);
         let query = ExportQuery {
             export,
-            headers: crate::nbd::Headers::Simple,
+            headers: data_path::nbd::Headers::Simple,
             opens: true,
         };
         for (serving, lease_until, is_sure) in [

@@ -4,21 +4,21 @@
 use std::os::fd::AsFd;
 use std::time::Duration;
 
+use data_path::channel::{ClientId, Program, Snapshot, Source, Stream, ToData};
+use data_path::nbd::Headers;
+use data_path::nbd::exports::ExportQuery;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::{PeerCredentials, PeerPidfd};
 use nix::sys::stat::fstat;
+use repl_cluster::admin::WriterStatus;
+use repl_cluster::host::{clock, nbd_client};
 use replicator::types::{Time, VolumeId};
 use sha2::{Digest, Sha256};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::{Clients, program};
-use crate::admin::WriterStatus;
-use crate::channel::{ClientId, Program, Snapshot, Source, Stream, ToData};
 use crate::control::runtime::Socket;
-use crate::host::{clock, nbd_client};
-use crate::nbd::Headers;
-use crate::nbd::exports::ExportQuery;
 
 /// How long the search for its program, or the data thread, may delay a client.
 const LOOK_LIMIT: Duration = Duration::from_secs(2);

@@ -6,8 +6,8 @@
 //!
 //! All functions read `/proc`, and may block.
 
-use crate::channel::{ProcessId, Program};
-use crate::host::lossy;
+use data_path::channel::{ProcessId, Program};
+use repl_cluster::host::lossy;
 
 /// `PF_FORKNOEXEC` in the flags of a process.
 const FORKED_WITHOUT_EXEC: u64 = 0x40;

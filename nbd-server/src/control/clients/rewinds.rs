@@ -1,11 +1,11 @@
 //! The leases that lock volumes for a rewind (U10). `replctl rewind` does the rewind itself.
 
+use data_path::channel::Snapshot;
+use repl_cluster::admin::lease::Lease;
+use repl_cluster::admin::{AdminError, ExitCode};
 use replicator::meta::config::Name;
 
 use super::Clients;
-use crate::admin::lease::Lease;
-use crate::admin::{AdminError, ExitCode};
-use crate::channel::Snapshot;
 
 /// Returns the locked volumes, with the numbers of their leases.
 fn locks(snapshot: &Snapshot) -> impl Iterator<Item = (Name, u32)> {
@@ -40,7 +40,7 @@ impl Clients {
         }
         self.grant(
             (volume, name),
-            crate::channel::Taking::ForRewind,
+            data_path::channel::Taking::ForRewind,
             None,
             timeout_ms,
         )

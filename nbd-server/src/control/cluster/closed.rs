@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use crate::admin::Report;
-use crate::admin::paths::PathState;
-use crate::config::Node;
+use repl_cluster::admin::Report;
+use repl_cluster::admin::paths::PathState;
+use repl_cluster::config::Node;
 
 /// The time in which a path is tested again.
 const RETEST: Duration = Duration::from_secs(10);

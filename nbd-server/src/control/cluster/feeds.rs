@@ -6,13 +6,12 @@ use std::sync::{Arc, Mutex};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::feed::{self, Pace, Reply};
+use repl_cluster::admin::{Report, Role, SilenceKind};
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::host::threads::{lock, spawn};
 use tokio::sync::Notify;
-
-use crate::admin::client::Client;
-use crate::admin::feed::{self, Pace, Reply};
-use crate::admin::{Report, Role, SilenceKind};
-use crate::config::{Config, Node, NodeRole};
-use crate::host::threads::{lock, spawn};
 
 /// The pace for alerts and metrics, which also report a node that accepts no new connection.
 const FOR_ALERTS: Pace = Pace {
@@ -188,8 +187,8 @@ impl Feeds {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::verdict::tests::scene::Scene;
     use crate::control::testing::{Bench, until};
+    use crate::fixtures::scene::Scene;
 
     #[test]
     fn a_peer_is_followed_only_if_its_replies_are_used() {

@@ -3,13 +3,14 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use crate::admin::Report;
-use crate::admin::facts::topics::HARDWARE;
-use crate::admin::hardware::KnownHosts;
-use crate::config::Node;
+use repl_cluster::admin::Report;
+use repl_cluster::admin::facts::topics::HARDWARE;
+use repl_cluster::admin::hardware::KnownHosts;
+use repl_cluster::config::Node;
+use repl_cluster::host::durable;
+
 use crate::control::common::Context;
 use crate::control::runtime;
-use crate::host::durable;
 
 #[derive(Debug)]
 pub(super) struct Hardware {

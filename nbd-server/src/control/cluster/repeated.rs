@@ -1,8 +1,8 @@
 //! The findings that the Primary reports for nodes that cannot report them.
 
-use crate::admin::verdict::rules::{Host, Pair, settings};
-use crate::admin::{Code, Finding, Report, Role, faults};
-use crate::config::Config;
+use repl_cluster::admin::verdict::rules::{Host, Pair, settings};
+use repl_cluster::admin::{Code, Finding, Report, Role, faults};
+use repl_cluster::config::Config;
 
 pub(super) fn findings(config: &Config, own: &Report, peers: &[&Report]) -> Vec<Finding> {
     let is_followed = |peer: &&&Report| own.role == Role::Primary && own.reaches(&peer.node);
@@ -40,8 +40,8 @@ fn not_joined(config: &Config, own: &Report, peer: &Report) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::verdict::tests::scene::Scene;
-    use crate::host::disk_probe::{Cause, Fault};
+    use crate::fixtures::scene::Scene;
+    use repl_cluster::host::disk_probe::{Cause, Fault};
 
     #[test]
     fn only_a_primary_that_is_connected_to_the_witness_repeats_its_finding() {

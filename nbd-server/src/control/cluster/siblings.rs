@@ -3,7 +3,7 @@
 //! Secondaries exchange no data, so one cannot tell whether another is up to date. The result is only
 //! displayed.
 
-use crate::admin::{Connection, PeerStatus, Replication, Role, Status};
+use repl_cluster::admin::{Connection, PeerStatus, Replication, Role, Status};
 
 /// Fills in the state of the other nodes that both this node and its Primary are connected to.
 pub(super) fn complete(own: &mut Status, primary: &Status) {
@@ -31,8 +31,8 @@ pub(super) fn complete(own: &mut Status, primary: &Status) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::DiskState;
-    use crate::admin::tests::example;
+    use crate::fixtures::example;
+    use repl_cluster::admin::DiskState;
 
     type Change = fn(&mut Status, &mut Status);
 

@@ -1,11 +1,11 @@
 //! The notices that accompany a successful command: its side effects, and the next step.
 
+use repl_cluster::config::size;
 use replicator::io::AdminCommand;
 use replicator::types::NodeId;
 use replicator::wire::hello::FEATURE_LEVEL;
 
 use super::Commands;
-use crate::config::size;
 
 impl Commands {
     /// Returns the notice for a command that has just succeeded.

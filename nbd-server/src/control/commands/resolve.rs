@@ -3,16 +3,16 @@
 //! This is the only translation on the way to the core. Node names become node numbers, volume
 //! names are checked, and time-outs become deadlines.
 
+use repl_cluster::admin::protocol::Request;
+use repl_cluster::admin::{AdminError, ExitCode};
+use repl_cluster::config::{Config, NodeRole, size};
+use repl_cluster::node::stores::store_taken;
 use replicator::io::AdminCommand;
 use replicator::meta::config::Name;
 use replicator::types::NodeId;
 
 use super::Commands;
-use crate::admin::protocol::Request;
-use crate::admin::{AdminError, ExitCode};
-use crate::config::{Config, NodeRole, size};
 use crate::control::common::deadlines::deadline_in;
-use crate::node::stores::store_taken;
 
 impl Commands {
     /// Returns the command for `request`, or the reason why the request is invalid on this node.

@@ -5,13 +5,13 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use repl_cluster::host::alarms::alarm;
+use repl_cluster::host::path_watch::PathWatch;
+use repl_cluster::host::threads::spawn;
+use repl_cluster::host::ticks::tick;
 use tokio::sync::watch::Receiver;
 
 use super::changes::Changes;
-use crate::host::alarms::alarm;
-use crate::host::path_watch::PathWatch;
-use crate::host::threads::spawn;
-use crate::host::ticks::tick;
 
 /// The period of a check while nothing changes. A lost event delays a finding this long.
 const IDLE_PERIOD: Duration = Duration::from_secs(10);

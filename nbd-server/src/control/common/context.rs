@@ -4,7 +4,16 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use data_path::channel::{Command, DataHandle, Snapshot};
 use quorum::Quorum;
+use repl_cluster::admin::undo::UndoStatus;
+use repl_cluster::admin::{AdminError, ExitCode};
+use repl_cluster::config::undo::UndoFile;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::clock::now as boottime;
+use repl_cluster::host::disk_probe::Progress;
+use repl_cluster::host::worker::Worker;
+use repl_cluster::node::history::Writer;
 use replicator::io::AdminCommand;
 use replicator::meta::volumes::Volumes;
 use replicator::types::NodeId;
@@ -18,15 +27,6 @@ use super::history::History;
 use super::looks::Looks;
 use super::readiness::{BRIEF, Delay, POLL, WORK_MIN, delay};
 use super::undo::UndoOrders;
-use crate::admin::undo::UndoStatus;
-use crate::admin::{AdminError, ExitCode};
-use crate::channel::{Command, DataHandle, Snapshot};
-use crate::config::undo::UndoFile;
-use crate::config::{Config, Node};
-use crate::host::clock::now as boottime;
-use crate::host::disk_probe::Progress;
-use crate::host::worker::Worker;
-use crate::node::history::Writer;
 
 /// How long the data thread may take to answer, counted from the command's deadline if it has one.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use repl_cluster::host::clock::now as boottime;
 use replicator::io::AdminCommand;
 use replicator::types::Time;
-
-use crate::host::clock::now as boottime;
 
 /// The longest time-out of a command: one day. Longer ones are reduced to it.
 const TIMEOUT_MS_MAX: u64 = 86_400_000;

@@ -8,8 +8,9 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use repl_cluster::admin::{AdminError, ExitCode, Finding, Severity};
+
 use super::changes::Changes;
-use crate::admin::{AdminError, ExitCode, Finding, Severity};
 
 /// The most sources in other programs.
 const PROGRAMS_MAX: usize = 16;
@@ -110,7 +111,7 @@ impl Findings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::Code;
+    use repl_cluster::admin::Code;
 
     fn full() -> Vec<Finding> {
         vec![Finding::new(Code::DiskFull, Severity::Degraded, "full", "")]

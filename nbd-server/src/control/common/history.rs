@@ -4,10 +4,9 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
+use repl_cluster::admin::{AdminError, Event, EventKind, EventObject, timestamp};
+use repl_cluster::node::history::Writer;
 use serde_json::Value;
-
-use crate::admin::{AdminError, Event, EventKind, EventObject, timestamp};
-use crate::node::history::Writer;
 
 /// Records events and operators' commands.
 #[derive(Debug)]

@@ -3,11 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use crate::reactor::CLIENTS_MAX;
-
-/// The lowest limit on open files with which the daemon starts. It covers the disks, the rings and
-/// a few connections of each kind.
-pub const FILES_MIN: u64 = 256;
+use data_path::reactor::CLIENTS_MAX;
 
 /// The most NBD connections in transmission.
 pub const NBD_CONNECTIONS_MAX: u32 = CLIENTS_MAX as u32;

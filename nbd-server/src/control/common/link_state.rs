@@ -1,7 +1,7 @@
 //! The state of the connection to a peer, as a value for the parts that only read it.
 
-use crate::admin::paths::PathStatus;
-use crate::host::send_queues::SocketId;
+use repl_cluster::admin::paths::PathStatus;
+use repl_cluster::host::send_queues::SocketId;
 
 /// The control thread's knowledge of one peer at one moment.
 #[derive(Debug, Clone, Default)]

@@ -3,9 +3,8 @@
 
 use std::time::Instant;
 
+use repl_cluster::admin::feed::OBSERVERS_WAIT;
 use tokio::sync::watch;
-
-use crate::admin::feed::OBSERVERS_WAIT;
 
 /// The state of one check. Each time is the start of its latest run.
 #[derive(Debug, Clone, Copy)]

@@ -2,9 +2,8 @@
 
 use std::time::Instant;
 
+use repl_cluster::admin::Judgement;
 use serde::{Deserialize, Serialize};
-
-use crate::admin::Judgement;
 
 /// A verdict on all nodes.
 #[derive(Debug, Clone)]

@@ -3,20 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use replicator::internal::undo::UnixMs;
+use repl_cluster::admin::adjusted::{Line, Meaning};
+use repl_cluster::admin::undo::range_text;
+use repl_cluster::admin::{AdminError, ExitCode};
+use repl_cluster::config::undo::UndoFile;
+use repl_cluster::config::{Config, programs};
+use repl_cluster::host::threads::spawn_awaited;
+use repl_cluster::host::{clock, program};
+use repl_cluster::startup::{self, Daemon};
+use replicator::meta::bookmark::UnixMs;
 use replicator::meta::label::LABEL_BLOCKS;
 use replicator::meta::volumes::Volumes;
 use replicator::types::BLOCK_BYTES_U64;
 
 use super::context::Context;
-use crate::admin::adjusted::{Line, Meaning};
-use crate::admin::undo::range_text;
-use crate::admin::{AdminError, ExitCode};
-use crate::config::undo::UndoFile;
-use crate::config::{Config, programs};
-use crate::host::threads::spawn_awaited;
-use crate::host::{clock, program};
-use crate::startup::{self, Daemon};
 
 /// How long the checks of a changed config may take. Clients wait 10 s for the answer.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(8);

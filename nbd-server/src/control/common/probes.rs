@@ -5,13 +5,14 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use repl_cluster::admin::{Code, Finding, Report, Severity, Status};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::path_watch::PathWatch;
+use repl_cluster::host::threads::lock;
+use repl_cluster::host::ticks::tick;
+
 use super::context::Context;
-use crate::admin::{Code, Finding, Report, Severity, Status};
-use crate::config::{Config, Node};
 use crate::control::runtime;
-use crate::host::path_watch::PathWatch;
-use crate::host::threads::lock;
-use crate::host::ticks::tick;
 
 /// How often a probe checks whether the data thread has started.
 const START_PAUSE: Duration = Duration::from_millis(20);

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use crate::host::child::Waited;
-use crate::host::program;
-use crate::host::runner::{Capture, Kill, Runner};
-use crate::host::threads::spawn_awaited;
+use repl_cluster::host::child::Waited;
+use repl_cluster::host::program;
+use repl_cluster::host::runner::{Capture, Kill, Runner};
+use repl_cluster::host::threads::spawn_awaited;
 
 /// Builds a command that inherits no environment.
 pub(crate) fn command(program: &Path) -> Command {

@@ -94,8 +94,8 @@ mod tests {
     use replicator::types::Time;
     use replicator::view::Diagnosis;
 
-    use crate::config::testing::Site;
     use crate::control::testing::peer;
+    use crate::fixtures::Site;
 
     fn delay(command: AdminCommand, view: &View, volumes: &Volumes) -> Delay {
         let quorum = Quorum::of_view(NodeId(0), view, &Diagnosis::default(), true);

@@ -4,10 +4,11 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use repl_cluster::admin::Report;
+use repl_cluster::host::memo::Memo;
+use repl_cluster::host::ticks;
+
 use super::changes::Changes;
-use crate::admin::Report;
-use crate::host::memo::Memo;
-use crate::host::ticks;
 
 /// The longest use of a report. It divides the period of every task, so no task gets a report from
 /// before its tick.
@@ -33,7 +34,7 @@ mod tests {
     #[test]
     fn a_report_is_shared_only_until_a_change_or_a_tick() {
         let changes = Changes::default();
-        let report = share(&changes, || crate::admin::tests::example().into());
+        let report = share(&changes, || crate::fixtures::example().into());
         let survives = |event: &dyn Fn()| {
             (0..20).any(|_| {
                 let before = report();

@@ -12,12 +12,13 @@ use std::os::fd::AsFd;
 use std::rc::Rc;
 use std::time::Duration;
 
+use repl_cluster::config::{Config, NodeRole};
+use repl_cluster::host::hang_up::is_hung_up;
+use repl_cluster::host::ticks::tick;
+use repl_cluster::tls::identity::{Identity, Presented};
+
 use super::context::Context;
-use crate::config::{Config, NodeRole};
 use crate::control::runtime::Socket;
-use crate::host::hang_up::is_hung_up;
-use crate::host::ticks::tick;
-use crate::tls::identity::{Identity, Presented};
 
 /// How often the duplicates of closed connections are released.
 const PRUNE_PERIOD: Duration = Duration::from_secs(1);
@@ -212,8 +213,8 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::channel::Stream;
     use crate::control::testing::{Bench, WAIT};
+    use data_path::channel::Stream;
 
     #[test]
     fn a_reload_that_requires_tls_closes_a_connection_in_clear_text() {

@@ -2,13 +2,12 @@
 
 use std::cell::Cell;
 
-use replicator::internal::undo::{UndoFault, UndoView};
+use data_path::channel::{DataHandle, Snapshot, ToData};
+use repl_cluster::config::undo::UndoFile;
+use repl_cluster::host::clock;
 use replicator::io::DiskError;
 use replicator::types::Time;
-
-use crate::channel::{DataHandle, Snapshot, ToData};
-use crate::config::undo::UndoFile;
-use crate::host::clock;
+use replicator::undo::driver::{UndoFault, UndoView};
 
 /// Tracks the orders for the undo file, and remembers that somebody has deleted it.
 #[derive(Debug, Default)]

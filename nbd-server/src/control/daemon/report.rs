@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use data_path::channel::Snapshot;
+use repl_cluster::admin::{Report, rewinds};
+use repl_cluster::host::clock;
+
 use super::Daemon;
-use crate::admin::{Report, rewinds};
-use crate::channel::Snapshot;
 use crate::control::metrics::Scrape;
 use crate::control::status::Facts;
-use crate::host::clock;
 
 impl Daemon {
     pub(super) fn report_at(&self, snapshot: &Snapshot) -> Report {
@@ -31,7 +32,7 @@ impl Daemon {
             file_systems: Some(self.space.file_systems()),
             restart: self.restarts.status(snapshot),
             started_ms: Some(self.restarts.started_ms),
-            service_state: self.service.status(),
+            service: self.service.status(),
             backup: self.backups.status(),
             ..self.status.add_findings(status, snapshot, &facts, findings)
         }

@@ -3,27 +3,27 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use data_path::channel::{Stream, Taking};
+use repl_cluster::admin::adjusted::{self, Line};
+use repl_cluster::admin::facts::Facts;
+use repl_cluster::admin::facts::topics::LAST_MOUNTS;
+use repl_cluster::admin::files::{summary_path, text_part};
+use repl_cluster::admin::offer::record_path;
+use repl_cluster::admin::partner::Partner;
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::service::{ServiceRequest, ServiceView};
+use repl_cluster::admin::{AdminError, ExitCode, Report};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::node::protection;
 use replicator::io::AdminCommand;
 
 use super::Daemon;
-use crate::admin::adjusted::{self, Line};
-use crate::admin::facts::Facts;
-use crate::admin::facts::topics::LAST_MOUNTS;
-use crate::admin::files::{summary_path, text_part};
-use crate::admin::offer::record_path;
-use crate::admin::partner::Partner;
-use crate::admin::protocol::{Request, Response};
-use crate::admin::service::{ServiceRequest, ServiceView};
-use crate::admin::{AdminError, ExitCode, Report};
-use crate::channel::{Stream, Taking};
-use crate::config::{Config, Node};
-use crate::control::ListenError;
 use crate::control::adjust::{Order, Parts, Reload};
 use crate::control::admin::Handler;
 use crate::control::common::LinkState;
 use crate::control::common::deadlines::deadline_in;
 use crate::control::last_term;
-use crate::node::protection;
+use repl_cluster::node::listen::ListenError;
 
 /// The time-out for adding or growing volumes after SIGHUP, which carries no time-out itself.
 const ADJUST_TIMEOUT_MS: u64 = 30_000;
@@ -222,7 +222,9 @@ impl Daemon {
                 let (config, node, volumes) = (self.cx.config(), self.cx.node(), self.cx.volumes());
                 let job = move || {
                     let volumes = volumes.ok_or("its repld is starting")?;
-                    Ok(crate::node::room::look(&config, &node, &volumes, &need))
+                    Ok(repl_cluster::node::room::look(
+                        &config, &node, &volumes, &need,
+                    ))
                 };
                 Ok(Response::Room(self.cx.worker.run_or_say(job).await))
             }

@@ -2,9 +2,10 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use data_path::channel::Command as ToCore;
+use repl_cluster::admin::{AdminError, ExitCode};
+
 use super::*;
-use crate::admin::{AdminError, ExitCode};
-use crate::channel::Command as ToCore;
 use crate::control::runtime;
 use crate::control::testing::{Bench, WAIT, peer, settle, until};
 

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use repl_cluster::admin::backup::BackupStatus;
+
 use super::page::Page;
-use crate::admin::backup::BackupStatus;
 
 pub(super) fn encode(page: &mut Page<'_>, backup: Option<&BackupStatus>) -> fmt::Result {
     let help = "When the last good backup began, as Unix time; 0 if never";

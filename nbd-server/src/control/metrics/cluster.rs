@@ -4,9 +4,10 @@ use std::fmt;
 use std::iter::zip;
 use std::time::Duration;
 
+use repl_cluster::admin::Health;
+
 use super::Scrape;
 use super::page::{Page, one_of, tally};
-use crate::admin::Health;
 use crate::control::common::news::Ending;
 
 pub(super) fn encode(page: &mut Page<'_>, scrape: &Scrape) -> fmt::Result {
@@ -20,7 +21,7 @@ pub(super) fn encode(page: &mut Page<'_>, scrape: &Scrape) -> fmt::Result {
     let counts = tally(["code"], causes.iter().map(|cause| [&*cause.code]));
     page.gauges("cluster_causes", "Causes of the verdict, by code", counts)?;
 
-    let service = scrape.status.service_state.as_ref();
+    let service = scrape.status.service.as_ref();
     let calls = service.and_then(|service| service.calls);
     page.gauge("service_calls", "Calls of the service on this host", calls)?;
 

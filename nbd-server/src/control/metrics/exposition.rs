@@ -6,9 +6,16 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use data_path::channel::meters::{DiskFile, DiskKind, Meters, RequestKind, Work};
+use data_path::channel::{Snapshot, Usage};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, prometheus_text, text};
 use prometheus_client::registry::Registry;
+use repl_cluster::admin::{
+    Cause, Connection, DiskState, Health, Judgement, PeerStatus, Replication, Report, Role,
+    Suspended, VolumeStatus,
+};
+use repl_cluster::host::clock::now;
 use replicator::io::SideFile;
 use replicator::replica::{INCOMING_MAX, UNAPPLIED_MAX};
 use replicator::types::{BLOCK_BYTES_U64, Time};
@@ -16,18 +23,11 @@ use replicator::types::{BLOCK_BYTES_U64, Time};
 use super::CONNECTIONS_MAX;
 use super::http::Format;
 use super::page::{Label, Page, one_of, tally, words_of};
-use crate::admin::{
-    Cause, Connection, DiskState, Health, Judgement, PeerStatus, Replication, Report, Role,
-    Suspended, VolumeStatus,
-};
-use crate::channel::meters::{DiskFile, DiskKind, Meters, RequestKind, Work};
-use crate::channel::{Snapshot, Usage};
 use crate::control::common::deadlines::time_until;
 use crate::control::common::limits::{
     ADMIN_CONNECTIONS_MAX, NBD_NEGOTIATING_MAX, REMOTE_CONNECTIONS_MAX,
 };
 use crate::control::common::news::Totals;
-use crate::host::clock::now;
 
 /// The inputs of one metrics page.
 #[derive(Debug)]
@@ -402,7 +402,7 @@ mod tests {
             snapshot.queues.memory[3].limit,
         ) = (1, 2);
         let mut status = Report::from(status);
-        status.service_state.get_or_insert_default().calls = Some(28);
+        status.service.get_or_insert_default().calls = Some(28);
         let scrape = Scrape {
             peers: vec![1],
             status,

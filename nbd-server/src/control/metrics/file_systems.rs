@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use repl_cluster::admin::file_system::FileSystem;
+
 use super::page::Page;
-use crate::admin::file_system::FileSystem;
 
 pub(super) fn encode(page: &mut Page<'_>, all: &[FileSystem]) -> fmt::Result {
     let mut family = |name: &str, help: &str, number: fn(&FileSystem) -> u64| {

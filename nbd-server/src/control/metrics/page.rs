@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use data_path::channel::meters::{BUCKET_NANOS, Histogram};
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::exemplar::Exemplar;
 use prometheus_client::registry::Unit;
-
-use crate::channel::meters::{BUCKET_NANOS, Histogram};
 
 /// The name and the value of a label.
 pub(super) type Label<'a> = (&'static str, &'a str);

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
+use repl_cluster::admin::undo::{RING_NAMES, RingStatus, UndoState, UndoStatus};
+
 use super::page::Page;
-use crate::admin::undo::{RING_NAMES, RingStatus, UndoState, UndoStatus};
 
 pub(super) fn encode(page: &mut Page<'_>, undo: &UndoStatus) -> fmt::Result {
     let help = "Whether the node saves old blocks to its undo file";

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::admin::{Health, Report};
+use repl_cluster::admin::{Health, Report};
+
 use crate::control::common::news::Recovery;
 
 #[derive(Debug)]

@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use repl_cluster::admin::{Cause, Code, Health};
+
 use super::{Decision, Message, Watcher};
-use crate::admin::{Cause, Code, Health};
 use crate::control::common::news::Sample;
 
 /// How long Pacemaker may be silent without an alert. A restart with its election takes less.
@@ -114,7 +115,7 @@ mod tests {
     use std::time::Instant;
 
     use super::*;
-    use crate::admin::verdict::tests::scene::Scene;
+    use crate::fixtures::scene::Scene;
 
     const AFTER: Duration = Duration::from_secs(10);
 
@@ -155,7 +156,7 @@ mod tests {
         let (mut verdicts, mut scene) = (Verdicts::default(), Scene::new("abc"));
         assert_eq!(lasting(&mut verdicts, &scene, &[]), None);
         let facts = scene.report("a").facts.get_or_insert_default();
-        facts.set_pacemaker_view(Err(crate::admin::facts::pacemaker::NoView::Stopped));
+        facts.set_pacemaker_view(Err(repl_cluster::admin::facts::pacemaker::NoView::Stopped));
         assert_eq!(lasting(&mut verdicts, &scene, &[]), None);
         let later = Sample {
             at: Instant::now() + PACEMAKER_RESTART,

@@ -1,12 +1,12 @@
 //! Answers the connections that arrive at the replication address.
 
+use data_path::channel::Stream;
+use repl_cluster::host::waiting::Ticket;
 use tokio::time::timeout;
 
 use super::connect::deadline;
 use super::quality::BURST_TIMEOUT;
 use super::*;
-use crate::channel::Stream;
-use crate::host::waiting::Ticket;
 
 /// A program on another node whose status query was accepted. It speaks the admin protocol next.
 pub(crate) struct StatusReader {

@@ -4,6 +4,8 @@
 use std::net::SocketAddr;
 use std::sync::LazyLock;
 
+use data_path::reactor::tcp_info::TcpCounters;
+use repl_cluster::tls::RecordError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout_at;
@@ -14,8 +16,6 @@ use super::paths::Doubt;
 use super::quality::{BURST_BYTES, BURST_TIMEOUT, Burst, Figures};
 use super::traffic::Traffic;
 use super::*;
-use crate::reactor::tcp_info::TcpCounters;
-use crate::tls::RecordError;
 
 /// The size of a message, which is JSON with trailing spaces.
 const MESSAGE_BYTES: usize = 256;

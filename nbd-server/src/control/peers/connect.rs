@@ -2,11 +2,12 @@
 
 use std::net::SocketAddr;
 
+use repl_cluster::admin::lookup;
+use repl_cluster::admin::paths::is_named;
+
 use super::pace::BACKOFF_MAX;
 use super::paths::Route;
 use super::*;
-use crate::admin::lookup;
-use crate::admin::paths::is_named;
 use crate::control::packets::SMALL_SEGMENT_BYTES;
 
 /// How long the first lookup of a name is awaited. A later attempt uses a result that comes late.

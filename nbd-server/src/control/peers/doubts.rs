@@ -5,6 +5,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use repl_cluster::admin::paths::is_named;
+use repl_cluster::host::alarms::alarm;
+use repl_cluster::host::ticks::tick;
 use tokio::sync::mpsc;
 
 use super::bursts::Opening;
@@ -13,9 +16,6 @@ use super::paths::Doubt;
 use super::quality::{Burst, CONFIRM_PAUSE};
 use super::traffic::Traffic;
 use super::*;
-use crate::admin::paths::is_named;
-use crate::host::alarms::alarm;
-use crate::host::ticks::tick;
 
 /// The pause between two looks at the connection's counters.
 const PERIOD: Duration = Duration::from_millis(2500);

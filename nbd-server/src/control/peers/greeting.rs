@@ -1,11 +1,12 @@
-//! The exchange of hellos between nodes, and the switch to TLS ([`crate::tls::agreement`]).
+//! The exchange of hellos between nodes, and the switch to TLS ([`repl_cluster::tls::agreement`]).
+
+use repl_cluster::admin::roster::Roster;
+use repl_cluster::tls::agreement::after_answer;
+use repl_cluster::tls::explain::explain_dialling;
+use repl_cluster::tls::identity::Identity;
+use repl_cluster::tls::{Handshake, explain_io};
 
 use super::*;
-use crate::admin::roster::Roster;
-use crate::tls::agreement::after_answer;
-use crate::tls::explain::explain_dialling;
-use crate::tls::identity::Identity;
-use crate::tls::{Handshake, explain_io};
 
 impl Peers {
     /// Sends a hello and returns the answer. Uses TLS if both nodes support it.

@@ -5,16 +5,16 @@ use std::io;
 use std::net::{IpAddr, TcpStream};
 use std::time::{Duration, Instant};
 
+use data_path::reactor::tcp_info::{TcpCounters, TcpInfo};
+use repl_cluster::config::Node;
+use repl_cluster::host::send_queues::SocketId;
 use replicator::io::DropReason;
 use replicator::wire::numbers::Numbers;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::paths::{Paths, Route};
-use crate::config::Node;
 use crate::control::common::LinkState;
-use crate::host::send_queues::SocketId;
-use crate::reactor::tcp_info::{TcpCounters, TcpInfo};
 
 /// A failed checksum, as its finder reports it to the sender of the data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

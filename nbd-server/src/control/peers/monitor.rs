@@ -4,16 +4,15 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use repl_cluster::admin::paths::{PathState, PathStatus, is_named};
+use repl_cluster::host::ticks::tick;
+use repl_cluster::host::{bounded, durable};
 use tokio::sync::Mutex;
 
 use super::link::too_large;
 use super::path_probes::Haste;
 use super::paths::Outcome;
 use super::*;
-use crate::admin::paths::{PathState, PathStatus, is_named};
-use crate::host::bounded;
-use crate::host::durable;
-use crate::host::ticks::tick;
 
 /// The pause between two tests.
 const PERIOD: Duration = Duration::from_secs(5);

@@ -7,8 +7,9 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 pub(super) use self::comparison::Doubt;
+use repl_cluster::admin::paths::PathState;
+
 use super::quality::{Harm, Quality, Sign};
-use crate::admin::paths::PathState;
 
 /// How long a path must work before the connection returns to it. The time doubles with each
 /// further failure, so that a flapping link is left alone.

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::admin::paths::PathState;
+use repl_cluster::admin::paths::PathState;
 
 /// The size of a burst in each direction. It fits into the first receive window, so the peer's
 /// kernel acknowledges it without the peer's process. It is below the limit for a network with calls.

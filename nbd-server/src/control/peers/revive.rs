@@ -7,14 +7,14 @@
 
 use std::net::SocketAddr;
 
+use repl_cluster::host::alarms::alarm;
+use repl_cluster::host::ticks;
 use tokio::time::{sleep, timeout};
 
 use super::pace::URGENT_PAUSE;
 use super::path_probes::GRACE;
 use super::paths::Route;
 use super::*;
-use crate::host::alarms::alarm;
-use crate::host::ticks;
 
 /// How often a working connection is examined. The kernel has no event for a retransmission.
 const IDLE_TICK: Duration = Duration::from_millis(500);

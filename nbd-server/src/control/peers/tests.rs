@@ -1,7 +1,8 @@
 //! Tests of the rules for peers, without sockets.
 
+use data_path::channel::Command;
+
 use super::*;
-use crate::channel::Command;
 use crate::control::testing::Bench;
 
 fn peers(bench: &Bench) -> Peers {
@@ -126,7 +127,7 @@ fn only_the_dialling_side_with_a_secret_replaces_a_connection_in_clear_text() {
         peers.links[1].encrypted.set(is_encrypted);
         assert_eq!(peers.could_encrypt(1), expected);
     }
-    bench.configure(|config| config.nodes[1].daemon = crate::config::Daemon::ReplWitness);
+    bench.configure(|config| config.nodes[1].daemon = repl_cluster::config::Daemon::ReplWitness);
     assert!(peers.dials(1), "whatever its name");
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::reactor::tcp_info::TcpCounters;
+use data_path::reactor::tcp_info::TcpCounters;
 
 /// A connection that is faster than this, 10 Mbit/s, carries a copy.
 const COPY_BYTES_PER_MS: u128 = 1250;

@@ -1,9 +1,9 @@
 //! The refusals of a restart, and the end of its reservation.
 
+use repl_cluster::config::{FencePeer, Watchdog};
 use replicator::view::{ConnectionState, Membership, View};
 
 use super::*;
-use crate::config::{FencePeer, Watchdog};
 use crate::control::testing::{Bench, peer, until};
 
 #[test]

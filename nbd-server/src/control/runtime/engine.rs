@@ -6,12 +6,11 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 
+use data_path::reactor::ring::is_refusal;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::socket::{MsgFlags, recv, send};
 use tokio::io::Interest;
 use tokio::task::LocalSet;
-
-use crate::reactor::ring::is_refusal;
 
 thread_local! {
     /// Whether the executor that runs on this thread has an io_uring.

@@ -8,16 +8,16 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use replicator::internal::lacks_sums;
+use repl_cluster::config::NodeRole;
+use repl_cluster::host::threads::spawn_awaited;
+use repl_cluster::host::ticks::tick;
+use repl_cluster::node::points::Files;
 use replicator::io::AdminCommand;
+use replicator::store::sums::lacking::lacks_sums;
 use replicator::types::Seq;
 use replicator::view::{ConnectionState, DiskState, Membership, PeerView, Role, View};
 
 use super::{RETRY, Scrub, TICK};
-use crate::config::NodeRole;
-use crate::host::threads::spawn_awaited;
-use crate::host::ticks::tick;
-use crate::node::points::Files;
 
 /// The search reads at most this much per second. The file has 0.23 % of the volumes' size.
 const SEARCH_BYTES_PER_SECOND: u64 = 16 << 20;

@@ -1,10 +1,10 @@
 //! Damaged blocks stay a finding, also across restarts, until a verification finds them repaired.
 
+use repl_cluster::admin::{DiskState, Finding, Status, faults};
+use repl_cluster::config::Config;
 use replicator::view::{Diagnosis, View};
 
 use super::Dates;
-use crate::admin::{DiskState, Finding, Status, faults};
-use crate::config::Config;
 
 impl Dates {
     /// Updates which nodes have damaged blocks, and returns the findings.

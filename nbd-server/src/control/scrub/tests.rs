@@ -1,5 +1,6 @@
 use std::path::Path;
 
+use repl_cluster::admin::{Code, DiskState, FindingKind};
 use replicator::meta::config::Name;
 use replicator::meta::volumes::VolumeRecord;
 use replicator::types::{NodeId, VolumeId};
@@ -7,7 +8,6 @@ use replicator::view::{Diagnosis, Finding};
 use tempfile::TempDir;
 
 use super::*;
-use crate::admin::{Code, DiskState, FindingKind};
 use crate::control::testing::Bench;
 
 fn config(dir: &TempDir) -> Config {
@@ -256,7 +256,7 @@ fn a_verification_is_overdue_after_two_intervals_but_never_within_two_weeks() {
 
 #[test]
 fn a_witness_has_no_schedule_even_after_a_reload() {
-    let site = crate::config::testing::Site::new("aw");
+    let site = crate::fixtures::Site::new("aw");
     let mut dates = Dates::load(&site.config, 1);
     assert_eq!(dates.next(), None);
     dates.adjust(&site.config, 1);

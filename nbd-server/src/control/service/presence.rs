@@ -4,13 +4,14 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use repl_cluster::admin::{Role, faults};
+use repl_cluster::config::NodeRole;
+use repl_cluster::host::alarms::alarm;
+use repl_cluster::host::ticks;
+use repl_cluster::node::pacemaker;
+
 use super::{SOURCE, State, lock, severity};
-use crate::admin::{Role, faults};
-use crate::config::NodeRole;
 use crate::control::common::Context;
-use crate::host::alarms::alarm;
-use crate::host::ticks;
-use crate::node::pacemaker;
 
 /// How often an absence is checked.
 pub(super) const ABSENT_PERIOD: Duration = Duration::from_secs(1);

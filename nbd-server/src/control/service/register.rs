@@ -6,12 +6,11 @@ use std::io::{self, ErrorKind};
 use std::rc::Rc;
 use std::time::Duration;
 
+use repl_cluster::admin::placement::{Orders, Storage};
+use repl_cluster::host::{bounded, durable};
 use tokio::sync::Notify;
 
-use crate::admin::placement::{Orders, Storage};
 use crate::control::common::Context;
-use crate::host::bounded;
-use crate::host::durable;
 
 /// The pause after a failed write.
 const RETRY: Duration = Duration::from_secs(1);

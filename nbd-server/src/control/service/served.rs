@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::UNIX_EPOCH;
 
-use crate::config::Node;
+use repl_cluster::config::Node;
+use repl_cluster::host::bounded;
+
 use crate::control::common::Context;
 use crate::control::runtime;
-use crate::host::bounded;
 
 /// The most by which the recorded time lags behind.
 const STEP_SECONDS: u64 = 60;

@@ -4,8 +4,9 @@ use std::fs;
 use std::net::TcpListener;
 use std::os::unix::net::UnixStream;
 
+use repl_cluster::admin::Code;
+
 use super::*;
-use crate::admin::Code;
 use crate::control::testing::{Bench, until};
 
 /// Returns a bench whose node has a `run_dir` of its own, a free port and a metrics socket.

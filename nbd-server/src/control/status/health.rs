@@ -4,19 +4,19 @@
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use replicator::internal::Ailment;
+use data_path::channel::{Snapshot, Trouble};
+use repl_cluster::admin::votes::Votes;
+use repl_cluster::admin::{
+    self, Connection, Finding, HANGS_AFTER_MS, Health, Report, Role, Severity, Status,
+    UnlistedNode, faults,
+};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::tls::files::{Expiry, date};
+use replicator::status::ailment::Ailment;
 use replicator::types::NodeId;
 use replicator::view::{Diagnosis, View};
 
 use super::{Facts, StatusBuilder};
-use crate::admin::votes::Votes;
-use crate::admin::{
-    self, Connection, Finding, HANGS_AFTER_MS, Health, Report, Role, Severity, Status,
-    UnlistedNode, faults,
-};
-use crate::channel::{Snapshot, Trouble};
-use crate::config::{Config, Node};
-use crate::tls::files::{Expiry, date};
 
 /// A certificate that expires sooner degrades the node. Automatic renewal usually happens 30 days
 /// before the end, which must not cause an alert.
@@ -216,7 +216,7 @@ mod tests {
     #[test]
     fn only_a_healthy_secondary_that_follows_nobody_is_told_that_it_stands_alone() {
         let is_told = |change: fn(&mut Status)| {
-            let mut status = admin::tests::example();
+            let mut status = crate::fixtures::example();
             status.peers.push(status.peers[0].clone());
             (status.peers[1].name, status.peers[1].connection) =
                 ("c".into(), Connection::StandAlone);
@@ -233,9 +233,9 @@ mod tests {
 
     #[test]
     fn only_the_lacking_volumes_that_the_file_does_not_list_are_named() {
-        let site = crate::config::testing::Site::new("a");
+        let site = crate::fixtures::Site::new("a");
         let config = site.edited("}]", "}, { name = 'rec', size = 4096 }]");
-        let (status, mut diagnosis) = (admin::tests::example(), Diagnosis::default());
+        let (status, mut diagnosis) = (crate::fixtures::example(), Diagnosis::default());
         diagnosis.lacking_volumes.push("rec".try_into().unwrap());
         assert_eq!(unknown_volumes(&config, &status, &diagnosis), None);
         diagnosis.lacking_volumes.push("new".try_into().unwrap());
@@ -249,7 +249,7 @@ mod tests {
     #[test]
     fn the_margin_of_a_certificate_is_exactly_28_days() {
         let (config, now) = (
-            crate::config::testing::Site::new("a").config,
+            crate::fixtures::Site::new("a").config,
             SystemTime::UNIX_EPOCH,
         );
         for (seconds, is_reported) in [(28 * 86_400, false), (28 * 86_400 - 1, true)] {

@@ -1,9 +1,10 @@
 //! Tests of the fence-peer handler and of self-fencing.
 
-use super::*;
-use crate::admin::{Health as Verdict, Status, Suspended};
-use crate::config::{FencePeer, Watchdog};
+use repl_cluster::admin::{Health as Verdict, Status, Suspended};
+use repl_cluster::config::{FencePeer, Watchdog};
 use replicator::view;
+
+use super::*;
 
 /// Creates a handler that saves its environment, waits for the file `go` (or `goN` on its Nth
 /// call), and exits with `code`.
@@ -228,7 +229,7 @@ fn a_promotion_calls_the_handler_when_the_other_node_does_not_come() {
                 timeout_ms: 5000,
                 force: false,
             };
-            Client::connect(&socket).unwrap().call(&request).unwrap()
+            Client::connect(&socket).unwrap().request(&request).unwrap()
         });
         let (command, answer) = daemon.next_command();
         assert!(matches!(command, AdminCommand::Promote { .. }));

@@ -1,8 +1,9 @@
 //! Findings that another program reports.
 
+use repl_cluster::admin::client::{report_of, set_findings};
+use repl_cluster::admin::{Code, Finding, Severity};
+
 use super::*;
-use crate::admin::client::{report_of, set_findings};
-use crate::admin::{Code, Finding, Severity};
 
 fn healthy(daemon: &Daemon) {
     daemon.publish(|snapshot| snapshot.view.health = Health::Ok);
@@ -24,10 +25,9 @@ fn a_finding_reaches_other_hosts_until_it_is_cleared_or_expires() {
 
     let mut remote = Client::connect_remote(&config, b, a).unwrap();
     healthy(&daemon);
-    let Response::Status(status) = remote.call(&Request::Status).unwrap() else {
+    let Response::Status(report) = remote.request(&Request::Status).unwrap() else {
         panic!()
     };
-    let report = remote.report(*status);
     assert_eq!(report.health, Health::Degraded);
     assert_eq!(report.health_reason, "x fails on a; fix x");
     assert_eq!(report.findings, found);
@@ -37,7 +37,7 @@ fn a_finding_reaches_other_hosts_until_it_is_cleared_or_expires() {
         findings: Vec::new(),
         lifetime_ms: None,
     };
-    assert!(matches!(remote.call(&clear), Ok(Response::Error(_))));
+    assert!(matches!(remote.request(&clear), Ok(Response::Error(_))));
     assert!(report_of(a).unwrap().has(Code::DiskFull));
     set_findings(a, "test", &[], None).unwrap();
     assert!(!report_of(a).unwrap().has(Code::DiskFull));
@@ -48,8 +48,8 @@ fn a_finding_reaches_other_hosts_until_it_is_cleared_or_expires() {
 
 #[test]
 fn a_renewed_report_shows_each_step_of_protect_at_once() {
-    use crate::admin::feed::{self, Look};
-    use crate::node::protection::{lock_path, record_path};
+    use repl_cluster::admin::feed::{self, Look};
+    use repl_cluster::node::protection::{lock_path, record_path};
 
     let dir = TempDir::new().unwrap();
     let config = config(&dir, 2);

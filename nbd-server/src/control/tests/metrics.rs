@@ -1,8 +1,9 @@
 //! Tests of the metrics endpoint.
 
+use data_path::channel::meters::RequestKind;
+use repl_cluster::config::MetricsListen;
+
 use super::*;
-use crate::channel::meters::RequestKind;
-use crate::config::MetricsListen;
 use crate::control::metrics::CONNECTIONS_MAX;
 
 fn ask_for_metrics(path: &Path, request: &str) -> String {

@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use repl_cluster::config::Notify;
+
 use super::*;
-use crate::config::Notify;
 
 /// Creates a command that logs each notification as a line, and then waits for the file `go`.
 fn logging_command(dir: &TempDir) -> (Notify, PathBuf) {
@@ -75,9 +76,9 @@ fn changes_of_health_are_reported_in_order() {
 /// Waits until the status shows this health.
 fn await_health(daemon: &Daemon, health: Health) {
     let mut watch = daemon.client();
-    watch.send(&Request::Watch).unwrap();
+    watch.submit(&Request::Watch).unwrap();
     let began = Instant::now();
-    while !matches!(watch.next(Some(WAIT)).unwrap(), Response::Status(s) if s.health == health) {
+    while !matches!(watch.receive(Some(WAIT)).unwrap(), Response::Status(s) if s.health == health) {
         assert!(began.elapsed() < WAIT);
     }
 }

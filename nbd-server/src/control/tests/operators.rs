@@ -12,7 +12,7 @@ fn refused(code: u8, message: &str) -> AdminError {
 /// Sends a request from another thread, so that the test can play the data thread.
 fn send_request(daemon: &Daemon, request: Request) -> JoinHandle<Response> {
     let mut client = daemon.client();
-    std::thread::spawn(move || client.call(&request).unwrap())
+    std::thread::spawn(move || client.request(&request).unwrap())
 }
 
 fn disconnect(daemon: &Daemon, peer: &str) -> Option<String> {
@@ -21,7 +21,7 @@ fn disconnect(daemon: &Daemon, peer: &str) -> Option<String> {
     let (_, answer) = daemon.next_command();
     answer.send(Ok(())).unwrap();
     match send_request.join().unwrap() {
-        Response::Done { notice } => notice,
+        Response::Done { notice, .. } => notice,
         other => panic!("{other:?}"),
     }
 }
@@ -80,7 +80,13 @@ fn a_promotion_waits_for_a_disk_that_does_not_answer_for_a_moment() {
     answers(Err(refused(17, "the disk is silent")));
     answers(Err(refused(17, "the disk is silent")));
     answers(Ok(()));
-    assert_eq!(promoting.join().unwrap(), Response::Done { notice: None });
+    assert_eq!(
+        promoting.join().unwrap(),
+        Response::Done {
+            notice: None,
+            lines: Vec::new()
+        }
+    );
     // Any other refusal is returned at once.
     let promoting = promote();
     answers(Err(refused(17, "the disk is silent")));
@@ -131,7 +137,7 @@ fn a_verification_that_an_operator_ends_is_not_due_when_it_ends() {
         let Response::Status(status) = daemon.call(&Request::Status) else {
             panic!()
         };
-        status.verify.next.unwrap()
+        status.verify.next.clone().unwrap()
     };
     assert!(next().starts_with("1970"), "{}", next());
     // No verification runs, so stopping one does not move the date.

@@ -2,8 +2,9 @@
 
 use std::net::{SocketAddr, TcpListener};
 
+use repl_cluster::admin::client::ClientError;
+
 use super::*;
-use crate::admin::client::ClientError;
 use crate::control::REMOTE_CONNECTIONS_MAX;
 
 fn connect(config: &Config, from: usize, to: usize) -> Result<Client, ClientError> {
@@ -19,7 +20,7 @@ fn refusal(config: &Config) -> String {
 
 fn node_of(response: Response) -> String {
     match response {
-        Response::Status(status) => status.node,
+        Response::Status(status) => status.node.clone(),
         other => panic!("{other:?}"),
     }
 }
@@ -42,13 +43,13 @@ fn remote_clients_get_the_status_and_nothing_else() {
     differs.nodes.remove(2);
     let mut client = connect(&differs, 0, 1).unwrap();
     for _ in 0..2 {
-        assert_eq!(node_of(client.call(&Request::Status).unwrap()), "b");
+        assert_eq!(node_of(client.request(&Request::Status).unwrap()), "b");
     }
-    client.send(&Request::Watch).unwrap();
-    assert_eq!(node_of(client.next(Some(WAIT)).unwrap()), "b");
+    client.submit(&Request::Watch).unwrap();
+    assert_eq!(node_of(client.receive(Some(WAIT)).unwrap()), "b");
     b.publish(|snapshot| snapshot.view.role = Role::Primary);
     let began = Instant::now();
-    while !matches!(client.next(Some(WAIT)).unwrap(), Response::Status(s) if s.role == crate::admin::Role::Primary)
+    while !matches!(client.receive(Some(WAIT)).unwrap(), Response::Status(s) if s.role == repl_cluster::admin::Role::Primary)
     {
         assert!(began.elapsed() < WAIT);
     }
@@ -58,11 +59,14 @@ fn remote_clients_get_the_status_and_nothing_else() {
         Request::ResumeIo,
         Request::Demote { force: true },
         Request::Adjust {
+            discard_points: false,
+            may_lose: Vec::new(),
             dry_run: true,
             timeout_ms: 0,
         },
     ] {
-        let Response::Error(error) = connect(&config, 0, 1).unwrap().call(&request).unwrap() else {
+        let Response::Error(error) = connect(&config, 0, 1).unwrap().request(&request).unwrap()
+        else {
             panic!("{request:?} is done")
         };
         assert!(
@@ -81,8 +85,8 @@ fn remote_status_connections_are_bounded_and_lock_nobody_out() {
     let b = Daemon::start(&config, 1);
     let watch = || {
         let mut client = connect(&config, 0, 1).unwrap();
-        client.send(&Request::Watch).unwrap();
-        let first = client.next(Some(WAIT)).unwrap();
+        client.submit(&Request::Watch).unwrap();
+        let first = client.receive(Some(WAIT)).unwrap();
         (client, first)
     };
     let watching: Vec<_> = (0..REMOTE_CONNECTIONS_MAX).map(|_| watch()).collect();
@@ -202,7 +206,7 @@ fn an_ended_term_is_accepted_only_from_the_host_of_that_node() {
     let config = config(&dir, 3);
     let b = Daemon::start(&config, 1);
     let tell = |config: &Config, from: usize| {
-        crate::admin::remote::tell_end(config, &config.nodes[from], &config.nodes[1], 7)
+        repl_cluster::admin::remote::tell_end(config, &config.nodes[from], &config.nodes[1], 7)
     };
     // Reports from another resource, or in the receiver's own name, are refused.
     let mut other = Config::clone(&config);

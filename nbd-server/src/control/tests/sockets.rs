@@ -2,8 +2,9 @@
 
 use std::fs;
 
+use repl_cluster::admin::client::{ClientError, report_of};
+
 use super::*;
-use crate::admin::client::{ClientError, report_of};
 
 /// A node whose sockets are in `run/sockets`, with a metrics socket in `metrics`.
 fn start(dir: &TempDir) -> Daemon {
@@ -40,7 +41,7 @@ fn deleted_sockets_come_back_with_their_modes() {
         (node.nbd_socket(), 0o600),
         (metrics, 0o666),
     ] {
-        let is_back = || crate::host::unix::listens(&path) && mode(&path) == wanted;
+        let is_back = || repl_cluster::host::unix::listens(&path) && mode(&path) == wanted;
         until("the socket is back", is_back);
     }
     assert_eq!(mode(&node.run_dir), 0o700);
@@ -60,12 +61,13 @@ fn the_daemon_stays_reachable_if_run_dir_cannot_be_created() {
         let _ = fs::remove_dir_all(&run);
         std::os::unix::fs::symlink("/nonexistent/run", &run).is_ok()
     });
-    let is_reported =
-        |wanted| report_of(node).is_ok_and(|r| r.has(crate::admin::Code::SocketLost) == wanted);
+    let is_reported = |wanted| {
+        report_of(node).is_ok_and(|r| r.has(repl_cluster::admin::Code::SocketLost) == wanted)
+    };
     until("the fault is reported", || is_reported(true));
     fs::remove_file(&run).unwrap();
     until("the fault is over", || is_reported(false));
-    assert!(crate::host::unix::listens(&node.admin_socket()));
+    assert!(repl_cluster::host::unix::listens(&node.admin_socket()));
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! Tests of connections between nodes with and without a secret.
 
+use repl_cluster::admin::remote::{greet, tell_end};
+use repl_cluster::tls::Encryption;
+use repl_cluster::tls::secret::Secret;
+
 use super::*;
-use crate::admin::remote::{greet, tell_end};
-use crate::tls::Encryption;
-use crate::tls::secret::Secret;
 
 /// Returns the config of a node, with `more` appended to its text.
 fn with(text: &str, dir: &TempDir, file: &str, more: &str) -> Arc<Config> {
@@ -73,7 +74,7 @@ fn nodes_with_one_secret_talk_encrypted() {
 
     // Remote status requests are encrypted too.
     let mut remote = Client::connect_remote(&config, &config.nodes[0], &config.nodes[1]).unwrap();
-    let Response::Status(status) = remote.call(&Request::Status).unwrap() else {
+    let Response::Status(status) = remote.request(&Request::Status).unwrap() else {
         panic!()
     };
     assert_eq!(status.node, "b");
@@ -166,6 +167,8 @@ fn a_cluster_goes_from_clear_to_encrypted_one_node_at_a_time() {
     }
     let adjust = |daemon: &Daemon| {
         daemon.call(&Request::Adjust {
+            discard_points: false,
+            may_lose: Vec::new(),
             dry_run: false,
             timeout_ms: 1000,
         })
@@ -173,7 +176,7 @@ fn a_cluster_goes_from_clear_to_encrypted_one_node_at_a_time() {
     let new = Secret::generate().unwrap();
     secret(&dir, "b.secret", &new);
     let said = |daemon: &Daemon| match adjust(daemon) {
-        Response::Done { notice } => notice.unwrap(),
+        Response::Done { notice, .. } => notice.unwrap(),
         other => panic!("{other:?}"),
     };
     assert!(said(&b).starts_with("changed: the TLS secret or certificates"));

@@ -3,13 +3,13 @@
 use std::io::ErrorKind;
 use std::time::SystemTime;
 
+use repl_cluster::tls::authority::{Authority, Validity, new_key};
+use repl_cluster::tls::secret::Secret;
 use rustls::pki_types::{PrivateKeyDer, ServerName};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ClientConnection, StreamOwned, SupportedProtocolVersion};
 
 use super::*;
-use crate::tls::authority::{Authority, Validity, new_key};
-use crate::tls::secret::Secret;
 
 const CLIENT_FLAGS: &[u8] = b"\0\0\0\x03";
 const START_TLS: &[u8] = b"IHAVEOPT\0\0\0\x05\0\0\0\0";
@@ -82,12 +82,13 @@ fn client_config(
     let mut roots = rustls::RootCertStore::empty();
     roots.add(server.certificate().clone()).unwrap();
     let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
-    let mut config = ClientConfig::builder_with_provider(crate::tls::identity::provider().into())
-        .with_protocol_versions(&[version])
-        .unwrap()
-        .with_root_certificates(roots)
-        .with_client_auth_cert(vec![certificate.unwrap().into()], key)
-        .unwrap();
+    let mut config =
+        ClientConfig::builder_with_provider(repl_cluster::tls::identity::provider().into())
+            .with_protocol_versions(&[version])
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_client_auth_cert(vec![certificate.unwrap().into()], key)
+            .unwrap();
     config.enable_sni = false;
     Arc::new(config)
 }
@@ -126,16 +127,18 @@ fn attach(daemon: &Daemon, issuer: &Authority, server: &Authority) -> (Tls, TcpS
 }
 
 fn is_open(socket: &TcpStream) -> bool {
-    !crate::host::hang_up::is_hung_up(std::os::fd::AsFd::as_fd(socket))
+    !repl_cluster::host::hang_up::is_hung_up(std::os::fd::AsFd::as_fd(socket))
 }
 
 fn adjust(daemon: &Daemon, dry_run: bool) -> String {
     let timeout_ms = 1000;
     match daemon.call(&Request::Adjust {
+        discard_points: false,
+        may_lose: Vec::new(),
         dry_run,
         timeout_ms,
     }) {
-        Response::Done { notice } => notice.unwrap(),
+        Response::Done { notice, .. } => notice.unwrap(),
         other => panic!("{other:?}"),
     }
 }
@@ -165,7 +168,7 @@ fn connections_of_a_removed_secret_are_closed_and_the_others_stay() {
     let watch = || {
         let watcher = Client::connect_remote(config, &config.nodes[1], &config.nodes[0]);
         let mut watcher = watcher.unwrap();
-        watcher.call(&Request::Watch).unwrap();
+        watcher.request(&Request::Watch).unwrap();
         watcher
     };
     let (mut old_watcher, old_client) = (watch(), attach(&daemon, &of_old, &of_old));
@@ -182,11 +185,13 @@ fn connections_of_a_removed_secret_are_closed_and_the_others_stay() {
     assert!(adjust(&daemon, false).contains(&line));
     assert!(!is_open(&old_client.1) && is_open(&new_client.1));
     let began = Instant::now();
-    while old_watcher.next(Some(WAIT)).is_ok() {
+    while old_watcher.receive(Some(WAIT)).is_ok() {
         assert!(began.elapsed() < WAIT, "the old watcher is still served");
     }
     daemon.publish(|snapshot| snapshot.view.epoch.0 = 77);
-    while !matches!(new_watcher.next(Some(WAIT)).unwrap(), Response::Status(s) if s.epoch == 77) {}
+    while !matches!(new_watcher.receive(Some(WAIT)).unwrap(), Response::Status(s) if s.epoch == 77)
+    {
+    }
 }
 
 #[test]

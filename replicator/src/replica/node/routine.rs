@@ -38,16 +38,13 @@ impl Routine {
 
 impl<M: Memory> Replica<M> {
     /// Whether [`Self::update_counters`] covers all that the last turn has changed in the view and
-    /// the other snapshots. This method is no interface.
-    #[doc(hidden)]
+    /// the other snapshots.
     #[must_use]
     pub fn was_turn_routine(&self) -> bool {
         self.routine.has_lasted
     }
 
-    /// The number of admitted records that wait for more writers, and are not in the log yet. This
-    /// method is no interface.
-    #[doc(hidden)]
+    /// The number of admitted records that wait for more writers, and are not in the log yet.
     #[must_use]
     pub fn held_records(&self) -> u64 {
         self.clients.last_admitted(&self.disk).0 - self.disk.log().tail().id.seq.0

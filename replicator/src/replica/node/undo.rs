@@ -14,13 +14,11 @@ use crate::write_lease::{Claim, TakeRefusal};
 impl<M: Memory> Replica<M> {
     /// Returns the next operation on the undo file. The driver takes all of them after each turn,
     /// and answers each with one [`DiskDone`](crate::io::Input::DiskDone).
-    #[doc(hidden)]
     pub fn poll_undo(&mut self) -> Option<(Ticket, UndoOp<M::Buffer>)> {
         self.disk.next_undo_op()
     }
 
     /// The state of the undo file.
-    #[doc(hidden)]
     #[must_use]
     pub fn undo(&self) -> UndoView {
         self.disk.undo_view(self.env.now())
@@ -32,7 +30,6 @@ impl<M: Memory> Replica<M> {
     ///
     /// # Errors
     /// If the lease cannot be taken. No reply follows then.
-    #[doc(hidden)]
     pub fn take_rewind_lease(
         &mut self,
         now: Time,
@@ -44,7 +41,6 @@ impl<M: Memory> Replica<M> {
     }
 
     /// Whether a volume has an unfinished rewind, so that the driver must refuse plain clients.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_rewinding(&self, volume: VolumeId) -> bool {
         self.clients.leases().is_rewinding(&self.disk, volume)

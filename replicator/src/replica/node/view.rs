@@ -106,8 +106,7 @@ impl<M: Memory> Replica<M> {
     }
 
     /// Brings the view of the previous turn up to date after a [routine](Self::was_turn_routine) one.
-    /// This method is no interface.
-    #[doc(hidden)]
+    ///
     pub fn update_counters(&self, view: &mut View) {
         self.count_log(view);
         if let Some(leader) = self.role.leader() {
@@ -134,8 +133,7 @@ impl<M: Memory> Replica<M> {
         view.requests = self.clients.in_progress();
     }
 
-    /// The latest unbroken contact with a majority of the voters. This method is no interface.
-    #[doc(hidden)]
+    /// The latest unbroken contact with a majority of the voters.
     #[must_use]
     pub fn majority_contact(&self) -> MajorityContact {
         self.contact.contact()
@@ -168,8 +166,7 @@ impl<M: Memory> Replica<M> {
         self.diagnosis_with(self.view_with_ailment().1)
     }
 
-    /// Both snapshots, for the cost of [`Self::diagnosis`]. This method is no interface.
-    #[doc(hidden)]
+    /// Both snapshots, for the cost of [`Self::diagnosis`].
     #[must_use]
     pub fn view_and_diagnosis(&self) -> (View, Diagnosis) {
         let (view, ailment) = self.view_with_ailment();

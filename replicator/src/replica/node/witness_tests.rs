@@ -96,7 +96,7 @@ impl Bench {
 
     fn turn(&mut self, input: Input<'_, Bytes>) {
         self.now = self.now.after(1000);
-        self.replica.handle(self.now, input);
+        self.replica.on_event(self.now, input);
         self.replica.end_turn(self.now);
         while let Some(output) = self.replica.poll() {
             match output {

@@ -96,7 +96,6 @@ impl<M: Memory> Replica<M> {
     ///
     /// # Errors
     /// If the claim would be refused, or the log lacks the record.
-    #[doc(hidden)]
     pub fn check_known_record(
         &self,
         volume: VolumeId,
@@ -130,7 +129,6 @@ impl<M: Memory> Replica<M> {
 
     /// Whether the owner of the volume's lease is connected, or may be about to connect. The driver
     /// holds the first write of a plain client back meanwhile (W5).
-    #[doc(hidden)]
     #[must_use]
     pub fn expects_owner(&self, now: Time, volume: VolumeId) -> bool {
         let began_at = self.role().term().map(|term| term.began_at);
@@ -140,14 +138,12 @@ impl<M: Memory> Replica<M> {
 
     /// Drops the writes of a volume's plain clients that have no place in the log. The driver calls
     /// this when a plain writer gets a successor (W4).
-    #[doc(hidden)]
     pub fn drop_plain_writes(&mut self, volume: VolumeId) {
         self.routine.end();
         self.clients.drop_plain_writes(volume);
     }
 
     /// Whether `writer` is still open for the request `op`.
-    #[doc(hidden)]
     #[must_use]
     pub fn accepts(&self, writer: WriterId, op: &ClientOp<'_, M::Buffer>) -> bool {
         self.clients.accepts(writer, op)

@@ -223,9 +223,7 @@ impl FrameHeader {
         Ok(header)
     }
 
-    /// Returns how many zeroes the receiver must add to complete the batch's first block. This
-    /// method is no interface.
-    #[doc(hidden)]
+    /// Returns how many zeroes the receiver must add to complete the batch's first block.
     #[must_use]
     pub fn omitted_bytes(&self) -> usize {
         usize::from(self.omitted_bytes)

@@ -7,7 +7,6 @@ use crate::types::*;
 
 /// The step of a reservation that a [`ReservationNote`] takes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum ReservationStep {
     /// The Primary asks a voter to store the reservation.
     Request,
@@ -19,7 +18,6 @@ pub enum ReservationStep {
 
 /// A message about a reservation. `epoch` and `serial` order the reservations of one holder.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct ReservationNote {
     /// The purpose of the message.
     pub step: ReservationStep,

@@ -1,7 +1,5 @@
 //! The messages about votes that must not count (protocol D6, X1 to X3). They travel at the end of
 //! a [`Fence`](super::Fence) frame, and only to nodes of feature level 4 or higher.
-//!
-//! These types are no interface: they may change in any version.
 
 use crate::layout::{Field, Place};
 use crate::meta::cautions::{Distrust, DistrustReason, WitnessTag};

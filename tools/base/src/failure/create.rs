@@ -3,13 +3,12 @@
 use std::io;
 use std::path::PathBuf;
 
-use nbd_server::config::{ConfigError, size};
-use nbd_server::lock::{ClaimError, LockError};
-use nbd_server::mounts::Unmounted;
+use repl_cluster::config::{ConfigError, size};
+use repl_cluster::host::lock::{ClaimError, LockError};
+use repl_cluster::node::mounts::Unmounted;
 
 /// The reason why a node was not created.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CreateError {
     /// A volume or the journal does not fit its device.
     #[error(transparent)]
@@ -156,7 +155,6 @@ pub enum CreateError {
         source: io::Error,
     },
     /// A thin pool cannot take the journal or the zeroes, or cannot keep a store unchanged.
-    #[doc(hidden)]
     #[error("{0}")]
     ThinPool(String),
     /// A system call failed.

@@ -1,8 +1,8 @@
 //! The certificates of a node that `repl-witness` runs: its enrolment, and their renewal.
 
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::tls::identity::{issued, replctl};
-use nbd_server::witness::{self, Enrolment};
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::tls::identity::{issued, replctl};
+use repl_cluster::witness::enrolment::{self, Enrolment};
 
 use super::witness_secret;
 use crate::Failure;
@@ -46,7 +46,7 @@ pub(crate) fn renew(config: &Config, node: &Node) {
         return;
     };
     let enrolment = Enrolment::issue(config, node, witness);
-    if let Err(why) = enrolment.and_then(|new| witness::renew(config, node, witness, &new)) {
+    if let Err(why) = enrolment.and_then(|new| enrolment::renew(config, node, witness, &new)) {
         let name = &witness.name;
         eprintln!("replctl: warning: the certificates of {name} were not renewed: {why}");
     }

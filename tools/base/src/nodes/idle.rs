@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::service::{CallCount, Phase, ServiceReport};
+use repl_cluster::admin::service::{CallCount, Phase, ServiceReport};
 
 use crate::ui::output::calls;
 

@@ -4,9 +4,9 @@
 
 use std::path::Path;
 
-use nbd_server::admin::client::as_it_runs;
-use nbd_server::config::{Config, ConfigError};
-use nbd_server::running;
+use repl_cluster::admin::client::as_it_runs;
+use repl_cluster::config::{Config, ConfigError};
+use repl_cluster::node::running;
 
 /// The config to use if the file now names another resource than the running daemon does.
 #[derive(Clone, Copy, PartialEq, Eq)]

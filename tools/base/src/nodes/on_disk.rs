@@ -5,10 +5,10 @@ use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use nbd_server::config::{Config, Node, NodeRole, Volume};
-use nbd_server::lock::{self, User};
-use nbd_server::startup::{configured_volumes, superblock};
 use nix::fcntl::{Flock, FlockArg};
+use repl_cluster::config::{Config, Node, NodeRole, Volume};
+use repl_cluster::host::lock::{self, User};
+use repl_cluster::startup::{configured_volumes, superblock};
 use replicator::io::DiskError;
 use replicator::meta::volumes::Volumes;
 use replicator::recover::BlockRead;
@@ -101,7 +101,7 @@ impl BlockRead for Disk {
 
     fn next_data(&mut self, offset: u64) -> Option<u64> {
         // The missing part of a truncated file is no hole: its read must fail.
-        let next = nbd_server::inspect::next_data(&self.file, offset);
+        let next = repl_cluster::host::inspect::next_data(&self.file, offset);
         Some(next.unwrap_or(offset.max(self.bytes)))
     }
 }

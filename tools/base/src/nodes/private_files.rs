@@ -5,8 +5,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::PathBuf;
 
-use nbd_server::atomic_file;
-use nbd_server::config::{Config, Node};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::atomic_file;
 
 use crate::Failure;
 

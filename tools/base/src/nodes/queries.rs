@@ -3,13 +3,15 @@
 use std::panic::resume_unwind;
 use std::time::Duration;
 
-use nbd_server::admin::client::Client;
-use nbd_server::admin::service::{ServiceRequest, ServiceView};
-use nbd_server::admin::{Connection, DiskState, Report, Role, Status};
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::feed::{self, Look};
-use nbd_server::internal::admin::{Judgement, Request, Response, Silence, SilenceKind};
-use nbd_server::startup;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::feed::{self, Look};
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::service::{ServiceRequest, ServiceView};
+use repl_cluster::admin::{
+    Connection, DiskState, Judgement, Report, Role, Silence, SilenceKind, Status,
+};
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::startup;
 
 use crate::Failure;
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use nbd_server::admin::client::Client;
-use nbd_server::config::{Config, Node, NodeRole};
-pub use nbd_server::internal::admin::room::{Data, Need, Outlook, Size};
-use nbd_server::internal::admin::{Request, Response};
-use nbd_server::internal::room::look;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::protocol::{Request, Response};
+pub use repl_cluster::admin::room::{Data, Need, Outlook, Size};
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::node::room::look;
 
 use super::on_disk;
 use super::queries::ask_each;

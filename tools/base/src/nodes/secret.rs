@@ -4,11 +4,11 @@ use std::fs::File;
 use std::io::{self, BufRead, Read, Write};
 use std::os::fd::AsRawFd;
 
-use nbd_server::config::{Config, Node};
-use nbd_server::tls::identity::{IdentityError, issued, replctl, secrets};
-use nbd_server::tls::issued::{Issued, replaces_secret};
-use nbd_server::tls::secret::{Secret, SecretError};
 use nix::sys::memfd::{MFdFlags, memfd_create};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::tls::identity::{IdentityError, issued, replctl, secrets};
+use repl_cluster::tls::issued::{Issued, replaces_secret};
+use repl_cluster::tls::secret::{Secret, SecretError};
 
 use crate::Failure;
 use crate::nodes::private_files::write_text;

@@ -2,10 +2,10 @@
 
 pub mod delay;
 
-use nbd_server::admin::Report;
-use nbd_server::admin::client::Client;
-use nbd_server::config::Node;
-use nbd_server::internal::admin::{Request, Response};
+use repl_cluster::admin::Report;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::config::Node;
 
 use crate::Failure;
 use crate::system::signals;

@@ -8,11 +8,11 @@ use std::io::IsTerminal;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::lookup::Choice;
-use nbd_server::shell::quoted;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use repl_cluster::admin::lookup::Choice;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::shell::quoted;
 use tempfile::TempDir;
 
 use crate::Failure;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use nbd_server::admin::client::status_of;
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::Request;
+use repl_cluster::admin::client::status_of;
+use repl_cluster::admin::protocol::Request;
+use repl_cluster::config::{Config, Node};
 
 use super::queries::{is_connected, remote_report};
 use super::send::send;

@@ -1,10 +1,10 @@
 //! The commands of [`secret`](super::secret) on a witness that keeps only its own certificates.
 
-use nbd_server::config::{Config, Node};
-use nbd_server::shell::quoted;
-use nbd_server::tls::identity::{IdentityError, issued, replctl, secrets};
-use nbd_server::tls::issued::{self, Issued};
-use nbd_server::tls::secret::Secret;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::shell::quoted;
+use repl_cluster::tls::identity::{IdentityError, issued, replctl, secrets};
+use repl_cluster::tls::issued::{self, Issued};
+use repl_cluster::tls::secret::Secret;
 
 use super::private_files::write_text;
 use crate::Failure;

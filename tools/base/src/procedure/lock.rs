@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nbd_server::internal::host::lock_file;
+use repl_cluster::host::lock_file;
 
 use crate::Failure;
 use crate::system::programs::{self, PAUSE, poll};

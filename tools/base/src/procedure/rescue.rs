@@ -7,8 +7,8 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::host::durable;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::durable;
 
 use super::lock::rescue_lock;
 use crate::Failure;

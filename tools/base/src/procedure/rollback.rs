@@ -1,10 +1,9 @@
 //! Undoes the file changes of a command that fails after it has begun to write.
 
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
-use nbd_server::atomic_file;
+use repl_cluster::host::atomic_file;
 
 /// The steps that undo a command's changes. Dropping it runs them, the newest first.
 ///

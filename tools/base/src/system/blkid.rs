@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::process::{Command, Output};
 
-use nbd_server::shell::quoted;
+use repl_cluster::host::shell::quoted;
 
 use super::programs::{self, CHANGE};
 use super::tree::cannot;

@@ -14,7 +14,7 @@ use crate::Failure;
 
 /// Returns the host name, which is the default node name.
 pub fn host_name() -> Result<String, Failure> {
-    nbd_server::internal::host::name()
+    repl_cluster::host::name()
         .map_err(|errno| usage!("cannot read the host name ({errno}): add --node NAME"))
 }
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use nbd_server::internal::host::mount_table::{self, Mount};
+use repl_cluster::host::mount_table::{self, Mount};
 use rustix::fs::{AtFlags, CWD, FileType, ResolveFlags, StatxFlags, statat, statx};
 use rustix::mount::{self, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags};
 

@@ -1,6 +1,6 @@
 //! Finds the subreaper of the failover command that a process belongs to.
 
-use nbd_server::early_start::parent_of;
+use repl_cluster::host::early_start::parent_of;
 
 /// The subreaper's process name. It differs from `replctl`, so `pkill replctl` leaves the
 /// subreaper alive to end the service.

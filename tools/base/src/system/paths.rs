@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::host::settings;
+use repl_cluster::host::settings;
 
 /// The most of another program's settings file that is read. That holds about 20,000 phones.
 const SETTINGS_BYTES_MAX: u64 = 32 << 20;
@@ -17,7 +17,7 @@ pub fn settings_text(file: impl AsRef<Path>) -> String {
 
 /// Returns a file's text, which is empty if there is no file.
 pub fn text_or_empty(file: impl AsRef<Path>) -> io::Result<String> {
-    match nbd_server::lossy::read(file) {
+    match repl_cluster::host::lossy::read(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
         text => text,
     }

@@ -9,10 +9,10 @@ use std::process::{Command, Output, Stdio};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::host::packages::how_to_install;
-use nbd_server::internal::host::runner::{Runner, file_with};
-use nbd_server::shell::quoted;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::packages::how_to_install;
+use repl_cluster::host::runner::{Runner, file_with};
+use repl_cluster::host::shell::quoted;
 
 use crate::Failure;
 

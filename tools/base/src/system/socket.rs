@@ -5,9 +5,9 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use nbd_server::unix;
 use nix::fcntl::{OFlag, open};
 use nix::sys::stat::Mode;
+use repl_cluster::host::unix;
 
 use super::anchor::{Anchor, path_of};
 

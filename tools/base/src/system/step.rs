@@ -6,8 +6,8 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::host::priority;
-use nbd_server::internal::host::runner::{Capture, Kill, Runner, file_with};
+use data_path::reactor::priority;
+use repl_cluster::host::runner::{Capture, Kill, Runner, file_with};
 
 /// The most of a program's output that is read. An engine prints 10 KiB for each container.
 const OUTPUT_BYTES_MAX: u64 = 8 << 20;

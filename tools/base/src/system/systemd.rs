@@ -8,11 +8,11 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use nbd_server::config::{Config, DEFAULT_FILE, Node};
-use nbd_server::internal::host::runner::Runner;
-use nbd_server::internal::host::units;
-pub use nbd_server::internal::host::units::{Properties, Property};
-use nbd_server::shell;
+use repl_cluster::config::{Config, DEFAULT_FILE, Node};
+use repl_cluster::host::runner::Runner;
+use repl_cluster::host::shell;
+use repl_cluster::host::unit_properties;
+pub use repl_cluster::host::unit_properties::{Properties, Property};
 
 use super::programs::{self, ANSWER, CHANGE, UNLIMITED};
 use super::step::{self, Cancel};
@@ -107,7 +107,7 @@ pub fn show(
         cancel: &|_| cancel(),
         ..step::runner(limit)
     };
-    units::show(names, &units, &runner).map_err(crate::text::line)
+    unit_properties::show(names, &units, &runner).map_err(crate::text::line)
 }
 
 /// Like [`show`], for a verb's question about one unit.

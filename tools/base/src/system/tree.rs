@@ -7,11 +7,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use nbd_server::config::size;
-use nbd_server::internal::host::durable;
-use nbd_server::internal::host::runner::Runner;
-use nbd_server::internal::protection::Kind;
 use nix::sys::statvfs::statvfs;
+use repl_cluster::admin::inventory::Kind;
+use repl_cluster::config::size;
+use repl_cluster::host::durable;
+use repl_cluster::host::runner::Runner;
 use rustix::fs::ResolveFlags;
 use rustix::io::Errno;
 

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::host::runner::{Kill, Runner};
+use repl_cluster::host::runner::{Kill, Runner};
 
 use crate::Failure;
 use crate::ui::bar;

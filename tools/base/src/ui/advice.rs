@@ -3,7 +3,7 @@
 //! People paste such a line, so one that can lose data must still ask. Nodes of all versions send
 //! only the complete line, which is why the answer is removed here.
 
-use nbd_server::internal::admin::Advice;
+use repl_cluster::admin::Advice;
 
 /// Returns the step's command. If the step can lose data, the command lacks its confirmation.
 pub fn shown_command(step: &Advice) -> Option<String> {

@@ -7,10 +7,10 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use nbd_server::admin::Status;
-use nbd_server::admin::client::Client;
-use nbd_server::config::Node;
-use nbd_server::internal::admin::{Request, Response};
+use repl_cluster::admin::Status;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::config::Node;
 
 /// Returns a progress bar for `total` bytes, which is hidden if stderr is not a terminal.
 pub fn bytes(total: u64, what: &str) -> ProgressBar {

@@ -1,8 +1,8 @@
 //! `replctl explain`: prints entries of the catalogue of reason codes as plain text.
 
-pub use nbd_server::admin::Code;
-use nbd_server::config::Config;
-use nbd_server::internal::admin::Cause;
+use repl_cluster::admin::Cause;
+pub use repl_cluster::admin::Code;
+use repl_cluster::config::Config;
 
 use crate::Failure;
 use crate::ui::help::MANUAL_DIR;

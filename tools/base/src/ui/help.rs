@@ -71,7 +71,7 @@ pub fn usage_text(error: &clap::Error, hint: &str) -> String {
     if error.kind() == clap::error::ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
         return hint.to_owned();
     }
-    nbd_server::args::usage_text(error)
+    repl_cluster::node::args::usage_text(error)
 }
 
 /// Parses an option in seconds, up to a day.
@@ -82,6 +82,6 @@ pub fn seconds(least: u64) -> RangedU64ValueParser {
 /// Prints the help or the version that clap has returned as an error.
 pub fn show(help: &clap::Error) -> Result<(), Failure> {
     let printed = print(&fold(&help.render().to_string()));
-    nbd_server::internal::version::complete_version(help);
+    repl_cluster::node::version::complete_version(help);
     printed.map(drop)
 }

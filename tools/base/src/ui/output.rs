@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use nbd_server::admin::service::CallShare;
+use repl_cluster::admin::service::CallShare;
 
 use crate::{Failure, text};
 

@@ -2,12 +2,11 @@
 //!
 //! Only tables are wrapped. Any other line may have a command, which must stay in one piece.
 
-use nbd_server::admin::{
-    Connection, DiskState, Health, IntegrityStatus, Membership, PeerStatus, Report, Role,
-    VerifyRun, VerifyStatus, WriteLeaseStatus, WriterStatus,
+use repl_cluster::admin::{
+    Cause, Connection, DiskState, Health, IntegrityStatus, Judgement, Membership, PeerStatus,
+    Report, Role, VerifyRun, VerifyStatus, WriteLeaseStatus, WriterStatus,
 };
-use nbd_server::config::size;
-use nbd_server::internal::admin::{Cause, Judgement};
+use repl_cluster::config::size;
 
 use crate::ui::advice::shown_command;
 use crate::ui::output::readable;

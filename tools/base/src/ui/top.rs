@@ -6,10 +6,10 @@ mod tests;
 
 use std::time::Duration;
 
-use nbd_server::admin::{Code, Report, Suspended};
-use nbd_server::config::{Config, NodeRole};
-use nbd_server::internal::admin::activity::{Counters, Tally, per_second};
-use nbd_server::internal::admin::primary_among;
+use repl_cluster::admin::activity::{Counters, Tally, per_second};
+use repl_cluster::admin::primary::primary_among;
+use repl_cluster::admin::{Code, Report, Suspended};
+use repl_cluster::config::{Config, NodeRole};
 use serde::Serialize;
 
 /// A node's latest report and its counters for the interval, or the reason why they are missing.

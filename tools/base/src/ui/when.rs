@@ -9,9 +9,11 @@ use std::str::FromStr;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
-use nbd_server::internal::rewind::trail;
-use nbd_server::shell::quoted;
-use replicator::internal::undo::{Catalogue, Point, UnixMs};
+use repl_cluster::host::shell::quoted;
+use repl_cluster::node::rewind::trail;
+use replicator::meta::bookmark::UnixMs;
+use replicator::undo::catalogue::Catalogue;
+use replicator::undo::point::Point;
 
 use crate::Failure;
 

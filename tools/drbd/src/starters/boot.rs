@@ -1,9 +1,9 @@
 //! Disables the units with which DRBD starts a resource at boot, and enables them again.
 
-use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::system::drbd::drbdadm;
 use repl_base::system::systemd;
+use repl_cluster::host::shell::quoted;
 use repl_pacemaker::cibadmin::Cib;
 use repl_pacemaker::from_drbd::has_drbd;
 

@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::system::paths::{below, paths_in, text_or_empty};
 use repl_base::system::tree::cannot;
+use repl_cluster::host::shell::quoted;
 use toml::{Table, Value};
 
 use super::instance;

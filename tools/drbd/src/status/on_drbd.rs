@@ -1,17 +1,17 @@
 //! The state and the next steps on a host whose disks DRBD has. Each step names its host.
 
-use nbd_server::admin::{Code, Finding, Membership, Report, Role, Severity};
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::Advice;
-use nbd_server::internal::migration::{Progress, Step, copies};
-use nbd_server::shell::quoted;
 use repl_base::nodes::queries::reports_of;
+use repl_cluster::admin::{Advice, Code, Finding, Membership, Report, Role, Severity};
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::host::shell::quoted;
+use repl_cluster::node::migration::{Progress, Step, copies};
 
 use crate::metadata::Generations;
 use crate::migration::other_reports;
 use crate::record::Record;
+use crate::starters;
 use crate::starters::boot::{self, BootUnits};
-use crate::{Resource, State, other_hosts, starters};
+use crate::{Resource, State, other_hosts};
 
 const LOST: &str = "see \"If a host is lost\" in from-drbd.md";
 const LOOK: &str = "run replctl status on the other hosts, first on the one that was DRBD's Primary, and follow it";

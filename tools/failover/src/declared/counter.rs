@@ -5,9 +5,9 @@
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use nbd_server::internal::config::Counter;
-use nbd_server::internal::host::account;
 use repl_base::system::step;
+use repl_cluster::config::service::Counter;
+use repl_cluster::host::account;
 use repl_service::protocols::{CallConsole, call_console};
 
 const TIMEOUT: Duration = Duration::from_secs(10);

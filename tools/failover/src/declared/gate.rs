@@ -7,18 +7,16 @@
 //! The same program attaches the packet filter to the starting unit. Sockets and the members of the
 //! listed units get a drop-in only for that.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf, absolute};
 use std::sync::LazyLock;
+use std::{fs, io};
 
-use nbd_server::bounded;
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::host::durable;
 use repl_base::system::paths::paths_in;
 use repl_base::system::systemd::{UNITS_DIR, quoted};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::{bounded, durable};
 use repl_service::record::Record;
 use repl_service::{containers, filter, groups, say, units};
 
@@ -195,7 +193,9 @@ pub(super) fn run_if_asked() -> Option<u8> {
         Ok(config) => config
             .service
             .is_some_and(|service| service.units.contains(&unit)),
-        Err(_) => file.exists() || nbd_server::mounts::unmounted_above(&file, &file).is_some(),
+        Err(_) => {
+            file.exists() || repl_cluster::node::mounts::unmounted_above(&file, &file).is_some()
+        }
     };
     if Record::load(&run_dir).is_ok_and(|run| run.is_some_and(is_mounted))
         || unit.ends_with(".socket")

@@ -5,12 +5,12 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use nbd_server::internal::host::mount_table::Mount;
 use nix::sys::statfs::statfs;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::mounts::{self, Mounted, Unplaced};
 use repl_base::system::paths::entries_in;
 use repl_base::system::step;
+use repl_cluster::host::mount_table::Mount;
 use repl_service::record::Record;
 use repl_service::{say, shares};
 

@@ -14,14 +14,14 @@ use std::sync::{Arc, Mutex};
 use std::thread::{Thread, park_timeout};
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::service::{Phase, ServiceReport};
-use nbd_server::admin::{Code, Finding, Severity};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::offer::{OfferReport, Standing, Task, Work};
-use nbd_server::internal::config::ServiceConfig;
-use nbd_server::internal::host::ticks;
 use repl_base::system::mutex::lock;
 use repl_base::system::step;
+use repl_cluster::admin::offer::{OfferReport, Standing, Task, Work};
+use repl_cluster::admin::service::{Phase, ServiceReport};
+use repl_cluster::admin::{Code, Finding, Severity};
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::ticks;
 use repl_service::offer::{Record, findings};
 use repl_service::say;
 

@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::config::Probe;
 use repl_base::system::shortage;
 use repl_base::system::step::{self, Cancel};
+use repl_cluster::config::service::Probe;
 use repl_service::Clock;
 use supervisor::{Moment, Probe as Answer, Sign};
 

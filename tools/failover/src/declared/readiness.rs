@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::systemd::bus::Stamp;
+use repl_cluster::config::service::ServiceConfig;
 use repl_service::{containers, units};
 
 use crate::network::interfaces;

@@ -15,12 +15,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use nbd_server::admin::service::ServiceReport;
-use nbd_server::bounded;
-use nbd_server::internal::admin::placement::Switch;
-use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::mutex::lock;
 use repl_base::system::paths;
+use repl_cluster::admin::placement::Switch;
+use repl_cluster::admin::service::ServiceReport;
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::host::bounded;
 use repl_service::say;
 use serde::{Deserialize, Serialize};
 use supervisor::Moment;
@@ -124,7 +124,7 @@ impl Brief {
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::admin::service::Phase;
+    use repl_cluster::admin::service::Phase;
 
     use super::*;
 

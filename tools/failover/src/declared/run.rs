@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::host::ticks;
 use repl_base::system::systemd::bus;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::ticks;
 use repl_service::audit::watch::{Watch, sweep};
 use repl_service::record::Record;
 use repl_service::units::{self, FAILED_GRACE};

@@ -7,9 +7,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, channel};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::programs::wait_until;
 use repl_base::system::step::{self, Cancel};
+use repl_cluster::config::service::ServiceConfig;
 use repl_service::{say, units};
 use supervisor::Probe;
 

@@ -9,14 +9,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use nbd_server::bounded;
-use nbd_server::internal::host::ticks;
 use nix::errno::Errno;
 use nix::libc;
 use nix::sys::fanotify::{EventFFlags, Fanotify, InitFlags, MarkFlags, MaskFlags};
 use repl_base::system::anchor::Anchor;
 use repl_base::system::mutex::lock;
 use repl_base::system::{step, tree};
+use repl_cluster::host::{bounded, ticks};
 use repl_service::record::Point;
 
 const PERIOD: Duration = Duration::from_secs(1);

@@ -15,13 +15,13 @@ use std::sync::Mutex;
 use std::sync::mpsc::{SyncSender, TryRecvError, sync_channel};
 use std::time::Duration;
 
-use nbd_server::admin::Code;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::mutex::lock;
 use repl_base::system::paths::real;
 use repl_base::system::step::{self, Cancel};
 use repl_base::system::systemd::{self, Properties, Property, SYSTEMCTL};
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::service::ServiceConfig;
 use repl_service::say;
 use repl_service::systems::roots;
 
@@ -385,7 +385,7 @@ fn jail_problems(service: &ServiceConfig) -> Vec<Problem> {
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::internal::config::VolumeMount;
+    use repl_cluster::config::service::VolumeMount;
 
     use super::*;
 

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use nbd_server::internal::config::{ServiceConfig, VirtualAddress};
+use repl_cluster::config::service::{ServiceConfig, VirtualAddress};
 
 use super::announce::Announcer;
-use super::interfaces::Assignment;
-use super::{Goal, Permit, interfaces, log, not_added};
+use super::interfaces::{self, Assignment};
+use super::{Goal, Permit, log, not_added};
 
 /// The time between two renewals of an address's lifetime.
 pub(super) const RENEWAL: Duration = Duration::from_millis(1500);

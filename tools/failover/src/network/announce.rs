@@ -7,12 +7,12 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::admin::hardware::HardwareAddress;
 use nix::ifaddrs::getifaddrs;
 use nix::libc;
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::socket::{LinkAddr, MsgFlags, SockaddrIn6, bind, recv, sendto, setsockopt, sockopt};
 use repl_base::system::step;
+use repl_cluster::admin::hardware::HardwareAddress;
 use socket2::Socket;
 
 use super::interfaces::{self, Interface};

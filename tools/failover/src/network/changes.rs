@@ -9,7 +9,6 @@ use std::sync::{Arc, Weak};
 use std::thread::{Thread, sleep};
 use std::time::Duration;
 
-use nbd_server::internal::host::path_watch::PathWatch;
 use netlink_packet_core::NetlinkPayload::{self, InnerMessage};
 use netlink_packet_route::RouteNetlinkMessage::{self, NewAddress};
 use netlink_packet_route::address::AddressAttribute;
@@ -17,6 +16,7 @@ use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::libc;
 use repl_base::system::netlink;
+use repl_cluster::host::path_watch::PathWatch;
 use repl_service::{containers, groups};
 
 /// The least time between two reports, so that a burst of changes costs few passes.

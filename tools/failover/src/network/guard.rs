@@ -22,11 +22,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use nbd_server::config::Node;
-use nbd_server::internal::host::priority::{self, is_unit};
+use data_path::reactor::priority::{self, is_unit};
 use nix::sys::socket::{UnixAddr, bind};
-use repl_base::system::step;
-use repl_base::system::{processes, systemd};
+use repl_base::system::{processes, step, systemd};
+use repl_cluster::config::Node;
 use repl_service::Clock;
 use repl_service::filter::Ids;
 use rustix::process::{WaitOptions, waitpid};

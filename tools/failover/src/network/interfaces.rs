@@ -5,9 +5,6 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use nbd_server::internal::admin::hardware::{ADDRESSES_MAX, HardwareAddress};
-use nbd_server::internal::admin::placement::{Attachment, Attachments};
-use nbd_server::internal::config::{Network, ServiceConfig, VirtualAddress};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::RouteNetlinkMessage::{DelAddress, NewAddress};
@@ -19,6 +16,9 @@ use nix::libc::ARPHRD_ETHER;
 use nix::net::if_::{InterfaceFlags, if_nametoindex};
 use nix::sys::socket::SockaddrStorage;
 use repl_base::system::netlink;
+use repl_cluster::admin::hardware::{ADDRESSES_MAX, HardwareAddress};
+use repl_cluster::admin::placement::{Attachment, Attachments};
+use repl_cluster::config::service::{Network, ServiceConfig, VirtualAddress};
 
 pub(super) const LOOPBACK: &str = "lo";
 

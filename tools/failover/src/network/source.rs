@@ -13,8 +13,8 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use nbd_server::internal::config::{ServiceConfig, VirtualAddress};
 use nix::net::if_::if_nametoindex;
+use repl_cluster::config::service::{ServiceConfig, VirtualAddress};
 
 use super::interfaces;
 use routes::{Family, Hop, Route, Table};

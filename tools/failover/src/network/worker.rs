@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::thread::{Thread, park_timeout};
 use std::time::{Duration, Instant};
 
-use nbd_server::config::Node;
-use nbd_server::internal::host::priority;
+use data_path::reactor::priority;
+use repl_cluster::config::Node;
 use repl_service::filter::Filter;
 use repl_service::view::units::Watch;
 

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::service::{CallCount, ServiceRequest};
-use nbd_server::config::{Config, Node};
 use repl_base::Failure;
 use repl_base::nodes::idle::{self, IdleWait};
 use repl_base::system::signals::{self, InterruptGuard};
+use repl_cluster::admin::service::{CallCount, ServiceRequest};
+use repl_cluster::config::{Config, Node};
 
 use super::POLL;
 use super::nodes::{NodeAnswer, Nodes};

@@ -1,10 +1,9 @@
 //! The reasons to refuse a move before anything is stopped.
 
-use nbd_server::admin::{AdminError, Connection, ExitCode};
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::{Silence, SilenceKind};
-use nbd_server::pacemaker;
 use repl_base::Failure;
+use repl_cluster::admin::{AdminError, Connection, ExitCode, Silence, SilenceKind};
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::node::pacemaker;
 
 use super::nodes::{Answers, NodeAnswer};
 
@@ -152,8 +151,8 @@ pub(super) fn runs_auto_failover(config: &Config, node: &NodeAnswer) -> Result<(
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::admin::service::{ServiceReport, ServiceView};
-    use nbd_server::admin::{DiskState, Membership, Replication, Role, Status, Suspended};
+    use repl_cluster::admin::service::{ServiceReport, ServiceView};
+    use repl_cluster::admin::{DiskState, Membership, Replication, Role, Status, Suspended};
 
     use super::*;
 
@@ -167,8 +166,10 @@ mod tests {
             peer.replication = Replication::Established;
             peer.disk_state = DiskState::UpToDate;
         }
-        let mut service = ServiceView::default();
-        service.report = Some(ServiceReport::default());
+        let service = ServiceView {
+            report: Some(ServiceReport::default()),
+            ..ServiceView::default()
+        };
         let roles = [Role::Primary, Role::Secondary, Role::Secondary];
         let answer = |(node, role)| NodeAnswer {
             status: Status {

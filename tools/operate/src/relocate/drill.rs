@@ -6,15 +6,15 @@ mod visit;
 use std::time::Duration;
 
 use clap::Args;
-use nbd_server::admin::service::ServiceReport;
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::admin::offer::Work;
-use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::system::signals;
 use repl_base::ui::help::seconds;
 use repl_base::ui::output::say;
+use repl_cluster::admin::offer::Work;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::service::ServiceReport;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::tls::identity::replctl;
 use repl_service::{hosts, local};
 
 use super::nodes::{Answers, NodeAnswer, Nodes};
@@ -228,7 +228,7 @@ fn lost_networks(answers: &Answers, host: &str) -> Vec<String> {
     let service = answers
         .get(host)
         .ok()
-        .and_then(|n| n.status.service_state.as_ref());
+        .and_then(|n| n.status.service.as_ref());
     service.map_or_else(Vec::new, |service| service.lost_networks.clone())
 }
 

@@ -19,16 +19,16 @@ pub mod orders;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use nbd_server::admin::AdminError;
-use nbd_server::admin::service::{Move, Phase, ServiceRequest};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::feed::Look;
-use nbd_server::internal::admin::placement::{Access, Route, Routing};
 use repl_base::Failure;
 use repl_base::nodes::idle::{self, IdleWait};
 use repl_base::system::programs::poll;
 use repl_base::system::signals;
 use repl_base::ui::help::seconds;
+use repl_cluster::admin::AdminError;
+use repl_cluster::admin::feed::Look;
+use repl_cluster::admin::placement::{Access, Route, Routing};
+use repl_cluster::admin::service::{Move, Phase, ServiceRequest};
+use repl_cluster::config::{Config, Node};
 
 use nodes::{Answers, NodeAnswer, Nodes};
 
@@ -139,7 +139,7 @@ pub fn run(config: &Config, here: &Node, args: &MoveArgs) -> Result<(), Failure>
 /// Whether an unfinished rewind keeps the service from starting.
 fn awaits_rewind(config: &Config, here: &Node) -> bool {
     // A node without a Primary may have missed the end of the rewind.
-    nbd_server::admin::client::report_of(here).is_ok_and(|report| {
+    repl_cluster::admin::client::report_of(here).is_ok_and(|report| {
         report.primary.is_some() && report.rewinds().any(|l| config.service_may_use(&l.volume))
     })
 }
@@ -445,8 +445,8 @@ impl Wait {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use nbd_server::admin::service::{ServiceReport, ServiceView};
-    use nbd_server::admin::{Role, Status};
+    use repl_cluster::admin::service::{ServiceReport, ServiceView};
+    use repl_cluster::admin::{Role, Status};
 
     /// Returns the answers of `pbx-a` to `pbx-c`: a role and an epoch, or none. The service is in
     /// `phase` and has failed twice on each node.

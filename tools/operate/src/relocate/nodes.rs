@@ -1,14 +1,14 @@
 //! Sends requests to the data nodes at their replication addresses.
 
-use nbd_server::admin::client::Client;
-use nbd_server::admin::service::{ServiceReport, ServiceRequest, ServiceView};
-use nbd_server::admin::{AdminError, ExitCode, Report};
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::feed::Look;
-use nbd_server::internal::admin::placement::Orders;
-use nbd_server::internal::admin::{Judgement, Silence, primary_among};
 use repl_base::Failure;
 use repl_base::nodes::queries::{ReplyWith, connect, gather, request_service, show_service};
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::feed::Look;
+use repl_cluster::admin::placement::Orders;
+use repl_cluster::admin::primary::primary_among;
+use repl_cluster::admin::service::{ServiceReport, ServiceRequest, ServiceView};
+use repl_cluster::admin::{AdminError, ExitCode, Judgement, Report, Silence};
+use repl_cluster::config::{Config, Node, NodeRole};
 
 /// The answer of one node.
 pub(super) struct NodeAnswer {

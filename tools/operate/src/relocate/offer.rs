@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use nbd_server::admin::service::{Phase, ServiceReport, ServiceRequest};
-use nbd_server::admin::{Code, Finding, Severity};
-use nbd_server::internal::admin::offer::{OfferReport, Task, Work};
 use repl_base::Failure;
 use repl_base::system::programs::{poll, wait_until, within};
 use repl_base::ui::output::say;
+use repl_cluster::admin::offer::{OfferReport, Task, Work};
+use repl_cluster::admin::service::{Phase, ServiceReport, ServiceRequest};
+use repl_cluster::admin::{Code, Finding, Severity};
 
 use super::nodes::{NodeAnswer, Nodes};
 use super::{checks, first_answers};

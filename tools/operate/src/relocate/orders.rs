@@ -4,13 +4,12 @@
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
-use nbd_server::admin::service::{Phase, ServiceReport, ServiceRequest};
-use nbd_server::admin::{AdminError, ExitCode};
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::SilenceKind;
-use nbd_server::internal::admin::placement::{Orders, Storage, Switch};
 use repl_base::Failure;
 use repl_base::ui::help::seconds;
+use repl_cluster::admin::placement::{Orders, Storage, Switch};
+use repl_cluster::admin::service::{Phase, ServiceReport, ServiceRequest};
+use repl_cluster::admin::{AdminError, ExitCode, SilenceKind};
+use repl_cluster::config::{Config, Node, NodeRole};
 
 use super::nodes::{Answers, NodeAnswer, Nodes};
 use super::{POLL, Wait, awaits_rewind, checks, first_answers};
@@ -416,8 +415,8 @@ fn start_progress(before: &Answers, answers: &Answers) -> Result<Progress, Failu
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::admin::Role;
-    use nbd_server::admin::service::ServiceView;
+    use repl_cluster::admin::Role;
+    use repl_cluster::admin::service::ServiceView;
 
     use super::*;
     use repl_testing::assert_contains;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use nbd_server::config::Config;
-use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::nodes::ssh::Login;
 use repl_base::procedure::check_interrupt;
 use repl_base::system::systemd;
 use repl_base::ui::output::say;
+use repl_cluster::config::Config;
+use repl_cluster::host::shell::quoted;
 use repl_service::files::carry;
 use repl_service::files::store::Store;
 

@@ -1,16 +1,17 @@
 //! Prints the commands for the hosts that ssh has not reached.
 
-use nbd_server::admin::client::Client;
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::backup::Method;
-use nbd_server::internal::config::Digest;
-use nbd_server::internal::protection::{self, Query};
-use nbd_server::shell::quoted;
-use nbd_server::tls::identity::replctl;
-use nbd_server::tls::issued::replaces_secret;
 use repl_base::nodes::witness_secret;
 use repl_base::system::systemd;
 use repl_base::ui::output::{print, say};
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::inventory::Query;
+use repl_cluster::config::backup::Method;
+use repl_cluster::config::history::Digest;
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::host::shell::quoted;
+use repl_cluster::node::protection;
+use repl_cluster::tls::identity::replctl;
+use repl_cluster::tls::issued::replaces_secret;
 
 use super::facts::Facts;
 use super::plan::Target;

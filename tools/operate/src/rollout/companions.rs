@@ -4,12 +4,13 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::backup::Method;
-use nbd_server::internal::config::{Probe, programs};
-use nbd_server::tls::issued::replaces_secret;
 use repl_base::nodes::witness_secret;
 use repl_base::ui::output::say;
+use repl_cluster::config::backup::Method;
+use repl_cluster::config::programs::in_config as programs;
+use repl_cluster::config::service::Probe;
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::tls::issued::replaces_secret;
 use repl_service::backups::restic;
 use repl_service::systems::bound_directories;
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use nbd_server::config::{Config, size};
+use repl_cluster::config::{Config, size};
 use toml::Table;
 use toml_edit::DocumentMut;
 

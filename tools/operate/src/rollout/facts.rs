@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use nbd_server::config::Config;
-use nbd_server::internal::admin::adjusted::{Line, Meaning};
-use nbd_server::internal::admin::paths::PathStatus;
-use nbd_server::internal::config::History;
-pub use nbd_server::internal::protection::task_path;
+use repl_cluster::admin::adjusted::{Line, Meaning};
+use repl_cluster::admin::paths::PathStatus;
+use repl_cluster::config::Config;
+use repl_cluster::config::history::History;
+pub use repl_cluster::node::protection::task_path;
 use serde::{Deserialize, Serialize};
 
 use super::companions::Companion;

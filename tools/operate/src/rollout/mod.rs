@@ -19,12 +19,12 @@ mod step;
 
 use std::path::PathBuf;
 
-use nbd_server::config::{Config, Node};
-use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::nodes::queries::has_missed_revert;
 use repl_base::procedure::{self, Confirm, Lock, Plan, Procedure, Process, refused};
 use repl_base::ui::output::{print, to_json};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::tls::identity::replctl;
 
 pub use facts::task_path;
 use observe::Hosts;

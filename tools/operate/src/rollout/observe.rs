@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-use nbd_server::admin::client::Client;
-use nbd_server::admin::{Connection, ExitCode, Membership, Report};
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::primary_among;
-use nbd_server::internal::config::History;
-use nbd_server::running;
-use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::nodes::queries::{ask_each, reports_of, service_view};
 use repl_base::nodes::ssh::{self, Login, reason};
 use repl_base::system::systemd;
 use repl_base::ui::when::Clock;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::primary::primary_among;
+use repl_cluster::admin::{Connection, ExitCode, Membership, Report};
+use repl_cluster::config::history::History;
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::host::shell::quoted;
+use repl_cluster::node::running;
 use repl_service::required_settings::usable_level;
 
 use super::companions::{self, Companion};

@@ -1,9 +1,9 @@
 //! The exchange between `adjust --all` and the `adjust` of each host.
 
-use nbd_server::config::Config;
-use nbd_server::internal::admin::adjusted::{self, Line};
 use repl_base::Failure;
 use repl_base::ui::output::{print, readable};
+use repl_cluster::admin::adjusted::{self, Line};
+use repl_cluster::config::Config;
 
 use crate::released;
 
@@ -55,7 +55,7 @@ pub(super) fn read(output: &[u8]) -> Vec<Line> {
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::internal::admin::adjusted::Meaning;
+    use repl_cluster::admin::adjusted::Meaning;
 
     use super::*;
 

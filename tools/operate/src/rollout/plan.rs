@@ -9,10 +9,10 @@ mod tests;
 
 use std::path::PathBuf;
 
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::backup::Method;
 use repl_base::procedure::Plan;
 use repl_base::ui::output::to_json;
+use repl_cluster::config::backup::Method;
+use repl_cluster::config::{Config, Node, NodeRole};
 use repl_service::systems::bound_directories;
 
 use super::Request;

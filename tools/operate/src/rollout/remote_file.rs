@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::config::Config;
-use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::nodes::ssh::Login;
+use repl_cluster::config::Config;
+use repl_cluster::host::shell::quoted;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 

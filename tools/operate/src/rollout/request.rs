@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::config::Config;
 use repl_base::Failure;
 use repl_base::procedure::Consent;
 use repl_base::system::tree::cannot;
+use repl_cluster::config::Config;
 use repl_service::containers;
 use repl_service::files::carry::proposal::Proposal;
 use repl_service::files::class::is_below;

@@ -14,12 +14,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use nbd_server::config::Config;
-use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::nodes::ssh::Login;
 use repl_base::procedure::{Rescue, check_interrupt};
 use repl_base::system::programs::{ANSWER, wait_until};
+use repl_cluster::config::Config;
+use repl_cluster::host::shell::quoted;
 
 use super::remote_file::word;
 use super::step::failover_unit;

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use nbd_server::config::Config;
-use nbd_server::internal::admin::adjusted::{Line, Meaning};
 use repl_base::procedure;
 use repl_base::system::systemd;
+use repl_cluster::admin::adjusted::{Line, Meaning};
+use repl_cluster::config::Config;
 
 use super::facts::Task;
 use super::remote_file::{Keep, RemoteFile, word};

@@ -1,6 +1,6 @@
 //! Fits a layout to the cluster that loads it, and names the effects on its other resources.
 
-use nbd_server::internal::config::VirtualAddress;
+use repl_cluster::config::service::VirtualAddress;
 
 use super::Layout;
 use crate::build::{self, Values, duration};

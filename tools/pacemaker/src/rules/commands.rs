@@ -1,6 +1,6 @@
 //! The shell lines that change Pacemaker's configuration.
 
-use nbd_server::shell::quoted;
+use repl_cluster::host::shell::quoted;
 
 use crate::build;
 use crate::xml::Element;

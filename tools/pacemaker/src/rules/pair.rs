@@ -1,6 +1,6 @@
 //! Judges the fencing and the quorum of two hosts without a witness.
 
-use nbd_server::internal::admin::PAIR_REMEDIES;
+use repl_cluster::admin::partner::REMEDIES as PAIR_REMEDIES;
 
 use super::fencing::unused_device;
 use super::{Problem, Site, commands, manual, problem};

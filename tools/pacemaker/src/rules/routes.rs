@@ -6,8 +6,8 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use nbd_server::internal::config::VirtualAddress;
-use nbd_server::shell::quoted;
+use repl_cluster::config::service::VirtualAddress;
+use repl_cluster::host::shell::quoted;
 use serde_json::Value;
 
 use super::{Problem, commands, problem};

@@ -2,10 +2,11 @@
 //!
 //! The obstacles only explain. Whether the service survives a stop is the scheduler's answer.
 
-use nbd_server::config::NodeRole;
-use nbd_server::internal::admin::facts::pacemaker::{Kind, Obstacle};
-use nbd_server::internal::admin::{Advice, Problem};
-use nbd_server::shell::quoted;
+use repl_cluster::admin::Advice;
+use repl_cluster::admin::facts::pacemaker::{Kind, Obstacle};
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::NodeRole;
+use repl_cluster::host::shell::quoted;
 
 use super::{Scene, base, running};
 use crate::cib::{self, is_true};

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::backup::Method;
 use repl_base::Failure;
 use repl_base::system::watched::Stop;
 use repl_base::ui::when::Clock;
+use repl_cluster::config::backup::Method;
+use repl_cluster::config::{Config, Node};
 use repl_service::backups::description::Description;
 use repl_service::backups::restic::Repository;
 use repl_service::backups::snapshot::{Origin, Snapshot, UNKNOWN};

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 
-use nbd_server::config::Node;
-use nbd_server::internal::host::durable;
 use repl_base::Failure;
 use repl_base::system::tree::cannot;
+use repl_cluster::config::Node;
+use repl_cluster::host::durable;
 use sha2::{Digest as _, Sha256};
 
 /// The file's first line. Change it with the meaning of a [`Digest`].
@@ -37,7 +37,7 @@ fn path(node: &Node) -> PathBuf {
 impl Baseline {
     /// Reads and removes the file. So if a backup fails because of its parent, the next one has none.
     pub(super) fn take(node: &Node) -> Option<Self> {
-        let bytes = nbd_server::bounded::read_within(&path(node), MIB_MAX).ok()?;
+        let bytes = repl_cluster::host::bounded::read_within(&path(node), MIB_MAX).ok()?;
         let _ = fs::remove_file(path(node));
         Self::decode(&bytes)
     }
@@ -95,7 +95,7 @@ mod tests {
     fn the_baseline_of_a_release_belongs_to_its_last_backup() {
         for host in repl_testing::released::standbys() {
             let baseline = Baseline::take(&host.node).unwrap();
-            let results = nbd_server::internal::backup::ResultFile::Run.load(&host.node);
+            let results = repl_cluster::node::backups::ResultFile::Run.load(&host.node);
             let snapshot = results.good.unwrap().snapshot.unwrap();
             assert!(baseline.snapshot.starts_with(&snapshot) && !baseline.digests.is_empty());
         }

@@ -3,11 +3,12 @@
 
 use std::path::Path;
 
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::backup::{Retention, Run};
 use repl_base::Failure;
 use repl_base::system::tree::{self, cannot};
 use repl_base::system::watched::Stop;
+use repl_cluster::admin::backup::Run;
+use repl_cluster::config::backup::Retention;
+use repl_cluster::config::{Config, Node};
 use repl_service::backups::damage::Share;
 use repl_service::backups::description::Volume;
 use repl_service::backups::restic::Repository;

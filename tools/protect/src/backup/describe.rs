@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use nbd_server::config::Config;
-use nbd_server::internal::protection::{Kind, Query, read_parts, traits_of};
 use repl_base::Failure;
 use repl_base::system::anchor::ForeignLink;
 use repl_base::system::blkid;
 use repl_base::system::paths::below;
 use repl_base::system::tree::cannot;
+use repl_cluster::admin::inventory::{Kind, Query};
+use repl_cluster::config::Config;
+use repl_cluster::node::protection::{read_parts, traits_of};
 use repl_service::backups::description::{Contents, Description, FORMAT, Setting, Volume};
 use repl_service::files::class::is_below;
 use repl_service::hosts::accounts_of;

@@ -5,12 +5,13 @@ use std::process::Command;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::backup::{Method, Run};
-use nbd_server::nbd::client::Uri;
 use repl_base::Failure;
 use repl_base::system::signals;
 use repl_base::ui::when::Clock;
+use repl_cluster::admin::backup::Run;
+use repl_cluster::config::backup::Method;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::nbd_client::Uri;
 use repl_service::backups::check_method;
 use repl_service::backups::snapshot::{MARK_PREFIX, Origin};
 use repl_volume::undo::serve::Server;

@@ -20,19 +20,22 @@ mod workspace;
 use std::ffi::OsString;
 use std::time::Duration;
 
-use nbd_server::admin::client::{ClientError, report_of};
-use nbd_server::admin::{AdminError, ExitCode, Role};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::backup::{BackupStatus, Method, ResultFile, Results, Run};
-use nbd_server::internal::protection::{self, Step};
 use repl_base::Failure;
 use repl_base::procedure::Confirm;
 use repl_base::system::programs;
 use repl_base::system::tree::cannot;
 use repl_base::ui::when::Clock;
+use repl_cluster::admin::backup::{BackupStatus, Results, Run};
+use repl_cluster::admin::client::{ClientError, report_of};
+use repl_cluster::admin::inventory::Step;
+use repl_cluster::admin::{AdminError, ExitCode, Role};
+use repl_cluster::config::backup::Method;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::node::backups::ResultFile;
+use repl_cluster::node::protection;
 use repl_service::backups::storage::peer_statuses;
 use repl_service::backups::unmounted;
-use replicator::internal::undo::UnixMs;
+use replicator::meta::bookmark::UnixMs;
 
 use job::Job;
 use processes::{INTERRUPTED, say};

@@ -5,11 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use nbd_server::config::Node;
-use nbd_server::internal::host::durable;
-use nbd_server::lossy;
 use repl_base::Failure;
 use repl_base::system::watched::Stop;
+use repl_cluster::config::Node;
+use repl_cluster::host::{durable, lossy};
 use repl_service::backups::damage::{Damage, Share};
 use repl_service::backups::restic::Repository;
 

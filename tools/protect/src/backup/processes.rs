@@ -10,14 +10,13 @@ use std::process::{Child, Command, ExitStatus};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use nbd_server::internal::host::child::{self, Waited};
 use nix::sys::prctl;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getpid, getppid, getsid};
 use repl_base::Failure;
-use repl_base::system::descendants;
-use repl_base::system::signals;
 use repl_base::system::watched::Stop;
+use repl_base::system::{descendants, signals};
+use repl_cluster::host::child::{self, Waited};
 
 pub(super) const INTERRUPTED: &str = "the backup was interrupted";
 
@@ -60,7 +59,10 @@ pub(super) fn run_worker(args: &[OsString], limit: Duration) -> Result<ExitStatu
     let program = std::env::current_exe().map_err(failed)?;
     // The PATH of cron lacks the directories of blkid and of locally installed programs.
     let own = std::env::var_os("PATH").filter(|path| !path.is_empty());
-    let paths = Vec::from_iter(own.into_iter().chain([nbd_server::program::PATH.into()]));
+    let paths = Vec::from_iter(
+        own.into_iter()
+            .chain([repl_cluster::host::program::PATH.into()]),
+    );
     let mut worker = Command::new(program)
         .args(args)
         .env("PATH", paths.join(OsStr::new(":")))
@@ -98,9 +100,9 @@ pub(super) fn run_command(
     let program = Path::new(command.get_program()).to_owned();
     // A copy of a volume has all its files, whatever their own modes.
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
-    let mut child = command
-        .spawn()
-        .map_err(|error| Failure::Failed(nbd_server::program::start_error(&program, &error)))?;
+    let mut child = command.spawn().map_err(|error| {
+        Failure::Failed(repl_cluster::host::program::start_error(&program, &error))
+    })?;
     let was_interrupted = child::wait(&child, Duration::MAX, || stop().is_err()) == Waited::Done;
     if was_interrupted {
         for pid in descendants::list(spared) {

@@ -3,9 +3,9 @@
 //! restic never sends data again that its index lists. So the damaged data leaves the index first.
 //! The backup then stores all of it that is still on the volumes, which also heals older backups.
 
-use nbd_server::internal::backup::Run;
 use repl_base::Failure;
 use repl_base::system::watched::Stop;
+use repl_cluster::admin::backup::Run;
 use repl_service::backups::damage::Share;
 use repl_service::backups::restic::Repository;
 use repl_service::backups::snapshot::{Origin, Snapshot};

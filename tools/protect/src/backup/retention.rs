@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use nbd_server::internal::backup::Retention;
+use repl_cluster::config::backup::Retention;
 use repl_service::backups::snapshot::Snapshot;
 
 /// Returns the expired ones of a cluster's backups, which are sorted by time. Ages count from the

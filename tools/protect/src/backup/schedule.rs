@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use nbd_server::internal::backup::Backup;
+use repl_cluster::config::backup::Backup;
 use repl_service::backups::damage::Share;
 
 /// All data is read in this time, which leaves a month room for some missed backups.
@@ -76,7 +76,7 @@ mod tests {
             (6, Some(8), [14, 20, 26]),
         ] {
             let backup = Backup {
-                method: nbd_server::internal::backup::Method::Command {
+                method: repl_cluster::config::backup::Method::Command {
                     program: "/bin/true".into(),
                     mount: Vec::new(),
                 },

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::backup::Storage;
 use repl_base::Failure;
 use repl_base::system::watched::Stop;
+use repl_cluster::admin::backup::Storage;
+use repl_cluster::config::{Config, Node};
 use repl_service::backups::restic::Repository;
 use repl_service::backups::storage::{compare, inspect};
 

@@ -19,10 +19,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use fiemap::{Fiemap, FiemapExtentFlags as Flags};
-use nbd_server::config::{Config, Node};
 use repl_base::Failure;
 use repl_base::system::anchor::{open_plain, path_of};
 use repl_base::system::tree::{self, cannot};
+use repl_cluster::config::{Config, Node};
 use repl_service::backups::description::Volume;
 use repl_service::backups::snapshot::Snapshot;
 use repl_volume::undo::local;

@@ -13,17 +13,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use nbd_server::config::Node;
-use nbd_server::internal::backup::lock_path;
-use nbd_server::internal::host::child::{self, Waited};
-use nbd_server::internal::host::lock_file;
-use nbd_server::internal::host::mount_table;
-use nbd_server::nbd::client::Uri;
 use nix::unistd::Pid;
 use repl_base::Failure;
-use repl_base::system::blkid;
 use repl_base::system::paths::create_private_dirs;
-use repl_base::system::programs;
+use repl_base::system::{blkid, programs};
+use repl_cluster::config::Node;
+use repl_cluster::host::child::{self, Waited};
+use repl_cluster::host::{lock_file, mount_table};
+use repl_cluster::nbd_client::Uri;
+use repl_cluster::node::backups::lock_path;
 use repl_service::backups::description::{Contents, FileSystem, IMAGE, Volume};
 use repl_service::manifest::refuse_half_restored;
 use repl_volume::attach::point::{FILE_NAME, hide_from_udev};
@@ -146,7 +144,7 @@ impl Served<'_> {
     fn serve(&mut self, volume: &str, server: Server, socket: &Path) -> Result<PathBuf, Failure> {
         let mut path = socket.to_owned();
         if let Some((dir, name)) = socket.parent().zip(socket.file_name())
-            && socket.as_os_str().len() > nbd_server::config::SOCKET_PATH_BYTES_MAX
+            && socket.as_os_str().len() > repl_cluster::config::SOCKET_PATH_BYTES_MAX
         {
             let dir = fs::File::open(dir).map_err(at(dir))?;
             let number = std::os::fd::AsRawFd::as_raw_fd(&dir);

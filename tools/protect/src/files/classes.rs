@@ -5,12 +5,12 @@ mod plan;
 
 use std::path::PathBuf;
 
-use nbd_server::admin::client::report_of;
-use nbd_server::config::{Config, ConfigError};
-use nbd_server::shell::quoted;
-use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::procedure::{Confirm, Consent};
+use repl_cluster::admin::client::report_of;
+use repl_cluster::config::{Config, ConfigError};
+use repl_cluster::host::shell::quoted;
+use repl_cluster::tls::identity::replctl;
 use repl_failover::is_set_up;
 use repl_operate::rollout::{self, Request};
 use repl_service::containers;

@@ -8,11 +8,11 @@ mod tests;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use nbd_server::config::Config;
 use repl_base::Failure;
 use repl_base::procedure::{self, Confirm, Consent, Plan, Procedure, Process};
 use repl_base::text::{line, lines};
 use repl_base::ui::output::{print, say, to_json};
+use repl_cluster::config::Config;
 use repl_service::files::class::{Site, is_job};
 use repl_service::files::{edits, lists};
 

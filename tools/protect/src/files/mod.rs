@@ -6,9 +6,9 @@ mod listing;
 
 use std::path::PathBuf;
 
-use nbd_server::config::{Config, Node, NodeRole};
 use repl_base::Failure;
 use repl_base::procedure::Confirm;
+use repl_cluster::config::{Config, Node, NodeRole};
 use repl_service::files::class::Site;
 use repl_service::files::lists::List;
 
@@ -116,7 +116,7 @@ pub fn run(
 
 /// Returns the other host that has the service, if there is one.
 fn other_active<'a>(config: &'a Config, me: &Node) -> Result<&'a Node, Failure> {
-    let primary = nbd_server::admin::client::status_of(me)?
+    let primary = repl_cluster::admin::client::status_of(me)?
         .primary
         .filter(|name| *name != me.name);
     let stopped = "this needs a running service: replctl status --all shows why it does not run";

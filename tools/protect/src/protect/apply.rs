@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use nbd_server::internal::admin::Request;
 use repl_base::Failure;
 use repl_base::nodes::send::send;
 use repl_base::system::systemd::may_be_active;
+use repl_cluster::admin::protocol::Request;
 
 use super::facts::Milestone;
 use super::job::Job;

@@ -2,8 +2,8 @@
 
 use std::fmt::Display;
 
-use nbd_server::config::size;
-use nbd_server::internal::protection::Step as Stage;
+use repl_cluster::admin::inventory::Step as Stage;
+use repl_cluster::config::size;
 use repl_service::files::carry::proposal::RISK;
 use repl_service::listeners;
 

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::config::VolumeMount;
 use repl_base::Failure;
 use repl_base::system::programs::ask;
+use repl_cluster::config::service::VolumeMount;
 use repl_volume::attach::{self, helper};
 
 use super::job::Job;

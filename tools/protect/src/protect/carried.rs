@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use nbd_server::admin::client::report_of;
-use nbd_server::admin::{Code, Severity};
-use nbd_server::internal::config::VolumeMount;
 use repl_base::Failure;
 use repl_base::system::programs::wait_until;
 use repl_base::system::tree::{self, cannot};
+use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::{Code, Severity};
+use repl_cluster::config::service::VolumeMount;
 use repl_service::backups::description::Setting;
 use repl_service::files::carry::proposal::{self, RISK};
 use repl_service::files::carry::{self, Pass, RunId};
@@ -171,8 +171,8 @@ pub(super) fn withdraw(mount: &VolumeMount) -> Result<(), Failure> {
 /// Removes what this host has recorded about the service's files and its offer.
 pub(super) fn forget(job: &Job<'_>) -> Result<(), Failure> {
     tree::remove(&Footprint::path(job.node))?;
-    tree::remove(&nbd_server::internal::admin::offer::record_path(job.node))?;
-    tree::remove(&nbd_server::internal::admin::offer::failure_path(job.node))?;
+    tree::remove(&repl_cluster::admin::offer::record_path(job.node))?;
+    tree::remove(&repl_cluster::admin::offer::failure_path(job.node))?;
     tree::remove(&hidden::dir(&job.node.data_dir))?;
     carry::forget(job.node).map_err(cannot("clean", &job.node.data_dir))
 }

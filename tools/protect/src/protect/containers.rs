@@ -3,8 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use nbd_server::internal::config::Probe;
 use repl_base::Failure;
+use repl_cluster::config::service::Probe;
 use repl_service::audit;
 use repl_service::containers::{self, Container, Engine, in_start_order};
 

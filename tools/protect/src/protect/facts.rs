@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use nbd_server::internal::config::VolumeMount;
-use nbd_server::internal::protection::Step as Stage;
+use repl_cluster::admin::inventory::Step as Stage;
+use repl_cluster::config::service::VolumeMount;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::client::status_of;
-use nbd_server::admin::service::Phase;
-use nbd_server::config::size;
 use repl_base::Failure;
 use repl_base::procedure::check_interrupt;
 use repl_base::system::tree::TreeStats;
+use repl_cluster::admin::client::status_of;
+use repl_cluster::admin::service::Phase;
+use repl_cluster::config::size;
 use repl_service::hosts::Others;
 use repl_service::local::Local;
 use repl_service::systems;

@@ -3,13 +3,13 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use nbd_server::admin::client::report_of;
-use nbd_server::internal::admin::impairment::Causes;
 use repl_base::Failure;
 use repl_base::procedure::check_interrupt;
 use repl_base::system::paths::real;
 use repl_base::system::programs::{self, within};
 use repl_base::system::systemd;
+use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::impairment::Causes;
 use repl_service::protocols::freeswitch::console::Console;
 use repl_service::protocols::freeswitch::loaded::Loaded;
 use repl_service::protocols::freeswitch::settings::{Purpose, Settings};

@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use nbd_server::admin::client::report_of;
-use nbd_server::internal::config::ServiceConfig;
 use repl_base::Failure;
+use repl_cluster::admin::client::report_of;
+use repl_cluster::config::service::ServiceConfig;
 use repl_failover::{gateway, source};
 use repl_service::required_settings::{NETWORK_KEYS, keys_obstacle};
 use toml_edit::{Array, DocumentMut, value};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::config::full_unit_name;
 use repl_base::Failure;
 use repl_base::system::systemd::{self, Property};
+use repl_cluster::config::service::full_unit_name;
 use repl_service::systems::{self, places};
 use servers::{Joins, Profile};
 

@@ -4,15 +4,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use nbd_server::admin::Role;
-use nbd_server::admin::client::{Client, report_of, status_of};
-use nbd_server::admin::service::ServiceReport;
-use nbd_server::config::{Config, ConfigError, Node};
-use nbd_server::internal::admin::{Request, Response};
-use nbd_server::internal::config::{ServiceConfig, VolumeMount};
-use nbd_server::internal::host::durable;
-use nbd_server::internal::protection::{Step, awaits_protect, lock_path, read_parts};
-use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::nodes::queries;
 use repl_base::nodes::send::send;
@@ -21,14 +12,24 @@ use repl_base::system::programs::wait_until;
 use repl_base::system::systemd;
 use repl_base::system::tree::{cannot, rewrite};
 pub(super) use repl_base::ui::output::say;
+use repl_cluster::admin::Role;
+use repl_cluster::admin::client::{Client, report_of, status_of};
+use repl_cluster::admin::inventory::{Step, awaits_protect};
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::service::ServiceReport;
+use repl_cluster::config::service::{ServiceConfig, VolumeMount};
+use repl_cluster::config::{Config, ConfigError, Node};
+use repl_cluster::host::durable;
+use repl_cluster::node::protection::{lock_path, read_parts};
+use repl_cluster::tls::identity::replctl;
 use repl_failover as failover;
 use repl_operate::outdated::{self, Remedy};
 use repl_service::systems;
 use repl_service::uncopied::Uncopied;
 
 use super::record::Record;
-use super::units::UnitState;
-use super::{policy, spare_path, undo_file, units};
+use super::units::{self, UnitState};
+use super::{policy, spare_path, undo_file};
 
 const PROMOTE_TIMEOUT_MS: u64 = 60_000;
 /// How long `repld` or `auto-failover` may take to be ready after its start.

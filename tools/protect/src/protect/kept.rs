@@ -2,8 +2,9 @@
 
 use std::os::unix::fs::MetadataExt;
 
-use nbd_server::internal::protection::{Account, Kind, name_of};
 use repl_base::Failure;
+use repl_cluster::admin::inventory::{Account, Kind};
+use repl_cluster::node::protection::name_of;
 use repl_service::hosts::Others;
 
 use super::job::Job;

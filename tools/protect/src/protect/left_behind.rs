@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::config::VolumeMount;
 use repl_base::Failure;
 use repl_base::system::tree;
+use repl_cluster::config::service::VolumeMount;
 use repl_service::files::store;
 use repl_service::manifest;
 

@@ -5,13 +5,13 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::host::mount_table::Mount;
 use nix::sys::statvfs::{FsFlags, statvfs};
 use repl_base::Failure;
 use repl_base::system::confined;
 use repl_base::system::mounts::{self, Mounted};
 use repl_base::system::tree::{self, TreeStats, cannot};
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::host::mount_table::Mount;
 use repl_service::shares;
 
 use super::job::Job;

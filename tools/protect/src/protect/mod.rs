@@ -43,13 +43,13 @@ mod undo_file;
 mod units;
 mod volume;
 
-use nbd_server::admin::client::status_of;
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::protection::lock_path;
-use nbd_server::pacemaker;
 use repl_base::Failure;
 use repl_base::procedure::{self, Consent, Procedure, Process, Rescue, refused, unchanged};
 use repl_base::ui::output::to_json;
+use repl_cluster::admin::client::status_of;
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::node::pacemaker;
+use repl_cluster::node::protection::lock_path;
 
 pub use args::ProtectArgs;
 use facts::Milestone;

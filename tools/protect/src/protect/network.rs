@@ -1,8 +1,8 @@
 //! Checks the virtual addresses against this host's interfaces.
 
-use nbd_server::internal::config::{ServiceConfig, VirtualAddress};
 use repl_base::Failure;
 use repl_base::system::programs::{ask, change};
+use repl_cluster::config::service::{ServiceConfig, VirtualAddress};
 use repl_failover::{announce, interfaces, source};
 
 /// Returns the virtual addresses that this host has now, each with its interface. Refuses an

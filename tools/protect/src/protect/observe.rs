@@ -1,13 +1,14 @@
 //! Collects the facts for the planners. Changes nothing but the job in memory.
 
-use nbd_server::admin::Role;
-use nbd_server::admin::client::status_of;
-use nbd_server::admin::service::{Phase, ServiceReport};
-use nbd_server::internal::protection::{Step as Stage, read_parts};
-use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::nodes::queries;
 use repl_base::system::systemd::unit_is;
+use repl_cluster::admin::Role;
+use repl_cluster::admin::client::status_of;
+use repl_cluster::admin::inventory::Step as Stage;
+use repl_cluster::admin::service::{Phase, ServiceReport};
+use repl_cluster::node::protection::read_parts;
+use repl_cluster::tls::identity::replctl;
 use repl_service::hosts::{Host, Others};
 use repl_service::local;
 

@@ -3,11 +3,11 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use nbd_server::shell::quoted;
 use nix::sys::statvfs::{FsFlags, statvfs};
 use repl_base::system::anchor::Anchor;
 use repl_base::system::tree;
 use repl_base::text;
+use repl_cluster::host::shell::quoted;
 use repl_service::files::store::ON_VOLUME;
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 

@@ -3,9 +3,9 @@
 //! TOML has several ways to write a table. An edit tries each of them, and takes the first result
 //! that parses to the intended config. All other text stays as it is.
 
-use nbd_server::admin::client::report_of;
-use nbd_server::internal::admin::LastHost;
 use repl_base::Failure;
+use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::last_host::LastHost;
 use repl_service::hosts::{Host, Others};
 use repl_service::required_settings::{CONTINUE_ALONE, LEASE_MS, has_last_host, level_obstacle};
 use toml::{Table, Value};

@@ -5,8 +5,8 @@ use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::config::Probe;
 use repl_base::system::anchor::Anchor;
+use repl_cluster::config::service::Probe;
 use repl_service::protocols::asterisk::transports::{
     self, PROBE_ENDPOINT as NAME, PROBE_SECTION as SECTION,
 };
@@ -61,7 +61,7 @@ fn append(file: &Path) -> io::Result<()> {
 /// section that others follow stays.
 fn strip(file: &Path) -> io::Result<()> {
     let place = Anchor::open(file)?;
-    let text = nbd_server::bounded::rest_of(place.reader()?)?;
+    let text = repl_cluster::host::bounded::rest_of(place.reader()?)?;
     if let Some(rest) = text.strip_suffix(SECTION.as_bytes()) {
         let file = OpenOptions::new().write(true).open(place.path())?;
         file.set_len(rest.len() as u64)?;

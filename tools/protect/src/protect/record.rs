@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 
-use nbd_server::bounded;
-use nbd_server::config::Node;
-use nbd_server::internal::config::VirtualAddress;
-use nbd_server::internal::host::durable;
-use nbd_server::internal::protection::{Spares, Step, record_path};
 use repl_base::Failure;
 use repl_base::system::tree::cannot;
+use repl_cluster::admin::inventory::{Spares, Step};
+use repl_cluster::config::Node;
+use repl_cluster::config::service::VirtualAddress;
+use repl_cluster::host::{bounded, durable};
+use repl_cluster::node::protection::record_path;
 use repl_service::uncopied::Uncopied;
 use serde::{Deserialize, Serialize};
 

@@ -1,12 +1,12 @@
 //! Keeps a reload of `repld` to the changes that the plan has shown. `repld` reads the whole file,
 //! which may also have edits of the operator.
 
-use nbd_server::admin::client::report_of;
-use nbd_server::config::Config;
-use nbd_server::internal::protection::read_parts;
 use repl_base::Failure;
 use repl_base::system::paths::real;
 use repl_base::ui::when::Clock;
+use repl_cluster::admin::client::report_of;
+use repl_cluster::config::Config;
+use repl_cluster::node::protection::read_parts;
 use repl_operate::unapplied::Pending;
 use sha2::{Digest, Sha256};
 

@@ -7,12 +7,13 @@ mod own;
 
 use std::net::{IpAddr, SocketAddr};
 
-use nbd_server::admin::client::report_of;
-use nbd_server::config::{Node, NodeRole};
-use nbd_server::internal::config::VirtualAddress;
-use nbd_server::internal::protection::{Query, Spares, Step, spares_of};
-use nbd_server::tls::identity::Identity;
 use repl_base::Failure;
+use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::inventory::{Query, Spares, Step};
+use repl_cluster::config::service::VirtualAddress;
+use repl_cluster::config::{Node, NodeRole};
+use repl_cluster::node::protection::spares_of;
+use repl_cluster::tls::identity::Identity;
 use repl_failover::interfaces;
 use repl_service::hosts::{Host, Others};
 use repl_service::required_settings::{SPARE_KEYS, keys_obstacle};

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use nbd_server::internal::config::VolumeMount;
 use repl_base::procedure;
+use repl_cluster::config::service::VolumeMount;
 
 use super::args::Keep;
 use super::facts::Progress;

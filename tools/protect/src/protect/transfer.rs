@@ -10,7 +10,6 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use nbd_server::internal::config::VolumeMount;
 use repl_base::Failure;
 use repl_base::nodes::room::{Data, Survey};
 use repl_base::procedure::check_interrupt;
@@ -18,17 +17,15 @@ use repl_base::system::anchor::{Anchor, Entry};
 use repl_base::system::paths::below;
 use repl_base::system::tree::{self, TreeStats, cannot};
 use repl_base::system::{confined, mounts};
+use repl_cluster::config::service::VolumeMount;
 use repl_service::files::edits::hidden;
 use repl_service::manifest::{self, PROTECT_DRAFTS as DRAFTS};
 
 use super::args::Keep;
-use super::database_files::{
-    self,
-    Kind::{Logs, Tables},
-};
+use super::database_files::Kind::{Logs, Tables};
 use super::job::{Job, say};
 use super::local_dirs::Return;
-use super::volume;
+use super::{database_files, volume};
 
 /// File times come from a coarse clock, and some file systems round them.
 const CLOCK_SLACK_SECONDS: i64 = 2;

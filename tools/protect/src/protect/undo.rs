@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use nbd_server::admin::Role;
-use nbd_server::admin::client::status_of;
-use nbd_server::internal::config::VolumeMount;
-use nbd_server::internal::protection::Step;
 use repl_base::Failure;
+use repl_cluster::admin::Role;
+use repl_cluster::admin::client::status_of;
+use repl_cluster::admin::inventory::Step;
+use repl_cluster::config::service::VolumeMount;
 use repl_failover::watchers;
 use repl_service::manifest;
 

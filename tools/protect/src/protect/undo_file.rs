@@ -3,11 +3,12 @@
 use std::os::unix::fs::MetadataExt;
 use std::str::FromStr;
 
-use nbd_server::admin::client::report_of;
-use nbd_server::config::size;
-use nbd_server::internal::config::UNDO_BYTES_MIN;
-use nbd_server::internal::protection::{Step, read_parts};
 use repl_base::Failure;
+use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::inventory::Step;
+use repl_cluster::config::limits::UNDO_BYTES_MIN;
+use repl_cluster::config::size;
+use repl_cluster::node::protection::read_parts;
 use repl_service::hosts::Host;
 use repl_volume::undo::sizing::size_within;
 use toml::Table;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::slice::from_ref;
 use std::time::Duration;
 
-use nbd_server::internal::protection::load_state;
 use repl_base::Failure;
 use repl_base::system::systemd::{self, Property, unit_is};
 use repl_base::system::tree;
+use repl_cluster::node::protection::load_state;
 use repl_service::containers::{Name, Project};
 use repl_service::lingering;
 use serde::{Deserialize, Serialize};

@@ -8,9 +8,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use nbd_server::admin::client::Client;
-use nbd_server::internal::admin::hold;
-use nbd_server::internal::config::VolumeMount;
 use nix::errno::Errno;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use nix::unistd::{Whence, lseek};
@@ -19,6 +16,9 @@ use repl_base::system::blkid;
 use repl_base::system::paths::real;
 use repl_base::system::programs::{UNLIMITED, make_change, within};
 use repl_base::system::tree::cannot;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::hold;
+use repl_cluster::config::service::VolumeMount;
 use repl_volume::{attach, mount};
 
 use super::by_hand;
@@ -150,7 +150,7 @@ fn is_blank(job: &Job<'_>, name: &str) -> Result<bool, Failure> {
 
 /// Returns the present size of a volume.
 pub(super) fn size_bytes(job: &Job<'_>, name: &str) -> Result<u64, Failure> {
-    let volumes = nbd_server::admin::client::status_of(job.node)?.volumes;
+    let volumes = repl_cluster::admin::client::status_of(job.node)?.volumes;
     let size = volumes
         .iter()
         .find(|volume| volume.name == name)

@@ -4,11 +4,11 @@ use std::io;
 use std::path::Path;
 use std::process::Command;
 
-use nbd_server::admin::Code;
-use nbd_server::bounded;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::step;
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::host::bounded;
 use repl_service::containers::{self, Engine};
 use repl_service::systems::bound_directories;
 use servers::Bundle;

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use nbd_server::admin::Code;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::ServiceConfig;
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::service::ServiceConfig;
 use repl_service::systems::{self, places};
 use servers::{Durability, Profile, key_and_value};
 

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use nbd_server::admin::Code;
-use nbd_server::config::Config;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::{ServiceConfig, VirtualAddress};
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::Config;
+use repl_cluster::config::service::{ServiceConfig, VirtualAddress};
 use servers::Firewall;
 
 /// `spares` are the addresses that the config is about to get.

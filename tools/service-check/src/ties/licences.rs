@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use nbd_server::admin::Code;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::paths::{entries_in, real};
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::service::ServiceConfig;
 use repl_service::files::class::is_below;
 use repl_service::systems::roots;
 use servers::Licences;
@@ -29,7 +29,7 @@ pub(crate) fn problems(service: &ServiceConfig) -> Vec<Problem> {
             let remedy = format!(
                 "run replctl files local {}, and take that host's files back from \
                  DATA_DIR/replaced",
-                nbd_server::shell::quoted(&path.to_string_lossy())
+                repl_cluster::host::shell::quoted(&path.to_string_lossy())
             );
             found.push(Problem::warning(Code::RiskyHost, seen).fix(remedy));
         }

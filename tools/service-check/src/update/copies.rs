@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use nbd_server::config::{Config, Node, Service};
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::backup::Method;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::paths::paths_in;
 use repl_base::system::systemd::{self, Properties, Property, UNITS_DIR};
 use repl_base::ui::help::MANUAL_DIR;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::backup::Method;
+use repl_cluster::config::{Config, Node, Service};
 use repl_service::update_step;
 
 use super::programs::instance;
@@ -132,7 +132,7 @@ fn target(name: &str, shown: &Properties, instance: &str) -> Option<Problem> {
     let lacks_order = name.ends_with(".target")
         && shown.is_loaded()
         && !shown.units(Property::Before).any(|unit| unit == guard);
-    let dir = nbd_server::shell::quoted(&format!("{UNITS_DIR}/{name}.d"));
+    let dir = repl_cluster::host::shell::quoted(&format!("{UNITS_DIR}/{name}.d"));
     lacks_order.then(|| {
         update_step::run(
             format!("a shutdown stops {name} before it has waited for another node"),

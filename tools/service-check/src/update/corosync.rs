@@ -3,9 +3,9 @@
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 
-use nbd_server::bounded;
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::Problem;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::bounded;
 use repl_service::update_step;
 
 use super::section::add_spare;
@@ -13,7 +13,7 @@ use super::section::add_spare;
 const COROSYNC: &str = "/etc/corosync/corosync.conf";
 
 pub(crate) fn step(config: &Config, node: &Node) -> Option<Problem> {
-    if !nbd_server::pacemaker::manages(node) || !node.spare_addresses().is_empty() {
+    if !repl_cluster::node::pacemaker::manages(node) || !node.spare_addresses().is_empty() {
         return None;
     }
     let settings = match bounded::text(COROSYNC) {

@@ -1,11 +1,11 @@
 //! The step that corrects the udev rules of an older version, or adds them.
 
-use nbd_server::admin::Report;
-use nbd_server::config::Config;
-use nbd_server::internal::admin::Problem;
-use nbd_server::shell::quoted;
 use repl_base::system::systemd::{self, Property};
 use repl_base::ui::help::MANUAL_DIR;
+use repl_cluster::admin::Report;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::Config;
+use repl_cluster::host::shell::quoted;
 use repl_service::update_step;
 use repl_volume::hiding::{self, Survey};
 

@@ -2,14 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::client::{Client, as_it_runs};
-use nbd_server::admin::{Code, Connection, DiskState, PeerStatus, Report, Role};
-use nbd_server::config::{Config, Node};
-use nbd_server::shell::quoted;
-use nbd_server::tls::identity::replctl;
 use repl_base::nodes::queries::{Reply, is_data_node};
-use repl_base::system::systemd::Property;
-use repl_base::system::{descriptors, processes, systemd};
+use repl_base::system::systemd::{self, Property};
+use repl_base::system::{descriptors, processes};
+use repl_cluster::admin::client::{Client, as_it_runs};
+use repl_cluster::admin::{Code, Connection, DiskState, PeerStatus, Report, Role};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::shell::quoted;
+use repl_cluster::tls::identity::replctl;
 use repl_failover as failover;
 use repl_volume::attach;
 use replicator::wire::hello::FEATURE_LEVEL;
@@ -60,7 +60,7 @@ pub(super) fn observe(config: &Config, node: &Node, report: &Report, replies: &[
         instance: instance(config).unwrap_or_else(|| config.resource.clone()),
         manager: match supervisor {
             Some(_) => Manager::Supervisor,
-            None if nbd_server::pacemaker::manages(node) => Manager::Pacemaker,
+            None if repl_cluster::node::pacemaker::manages(node) => Manager::Pacemaker,
             None => Manager::None,
         },
         version: Version::of(&report.version),

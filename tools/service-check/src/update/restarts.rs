@@ -1,6 +1,6 @@
 //! Decides how the running programs become the installed ones, and when to raise the feature level.
 
-use nbd_server::internal::admin::Problem;
+use repl_cluster::admin::problem::Problem;
 use repl_service::update_step;
 use replicator::wire::hello::FEATURE_LEVEL;
 

@@ -13,13 +13,13 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::config::ServiceConfig;
-use nbd_server::internal::host::account;
-use nbd_server::internal::host::path_watch::PathWatch;
-use nbd_server::internal::service_run;
 use nix::libc;
 use procfs::process::{FDTarget, Process, Stat, StatFlags};
 use procfs::{Current, LoadAverage};
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::host::account;
+use repl_cluster::host::path_watch::PathWatch;
+use repl_cluster::node::service_run;
 use rustix::process::Signal;
 use servers::asterisk::{CONFIG, FREEPBX_UNIT, PROGRAM, UNIT};
 

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use nbd_server::config::size;
 use repl_base::Failure;
+use repl_cluster::config::size;
 
 use super::{Finding, Scene, Stance, finding, unaudited};
 use crate::holes::{self, Holes};

@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::ffi::OsString;
 use std::io;
 
-use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::descriptors::{self, Target};
+use repl_cluster::config::service::ServiceConfig;
 
 use super::super::processes::Port;
 use super::pace::Pace;

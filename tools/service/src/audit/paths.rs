@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::host::mount_table::Mount;
-use nbd_server::shell::quoted;
 use repl_base::system::paths::entries_in;
 use repl_base::system::{anchor, mounts};
 use repl_base::text;
+use repl_cluster::host::mount_table::Mount;
+use repl_cluster::host::shell::quoted;
 
 use super::pace::Pace;
 use super::places::{Place, Side, Table, is_scratch};

@@ -5,9 +5,9 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::config::ServiceConfig;
-use nbd_server::internal::host::mount_table::{self, Mount};
 use repl_base::system::{mounts, processes};
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::host::mount_table::{self, Mount};
 
 use super::super::record::Record;
 pub(super) use crate::files::class::is_scratch;

@@ -1,15 +1,14 @@
 //! Adds their mounts and containers to the processes. Follows no link into a file system.
 
 use std::collections::HashMap;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::{fs, io};
 
-use nbd_server::internal::config::Probe;
 use procfs::process::{self as proc, Stat, StatFlags};
 use repl_base::system::processes;
 use repl_base::system::shortage::{self, or_gone};
+use repl_cluster::config::service::Probe;
 
 use super::super::containers::id_in;
 use super::super::processes::Port;

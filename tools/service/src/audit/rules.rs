@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::config::Probe;
-use nbd_server::shell::quoted;
 use repl_base::text;
+use repl_cluster::config::service::Probe;
+use repl_cluster::host::shell::quoted;
 
 use super::super::containers::project::BLUEPRINTS_DIR;
 use super::super::containers::{Container, DOCKER_UNIT, Engine, unchecked};

@@ -10,15 +10,14 @@ use std::sync::{Arc, Mutex, Weak};
 use std::thread::{Thread, sleep};
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::service::ServiceReport;
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::config::ServiceConfig;
-use nbd_server::internal::host::path_watch::PathWatch;
-use nbd_server::internal::service_run;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use repl_base::system::mutex::lock;
-use repl_base::system::step;
-use repl_base::system::step::Cancel;
+use repl_base::system::step::{self, Cancel};
+use repl_cluster::admin::service::ServiceReport;
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::path_watch::PathWatch;
+use repl_cluster::node::service_run;
 
 use super::super::containers::{self, Container, Engine};
 use super::super::record::Record;

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use nbd_server::config::Config;
 use repl_base::Failure;
+use repl_cluster::config::Config;
 
 pub(super) const REPOSITORY: &str = "RESTIC_REPOSITORY";
 pub(super) const REPOSITORY_FILE: &str = "RESTIC_REPOSITORY_FILE";

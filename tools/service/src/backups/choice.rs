@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use repl_base::Failure;
 use repl_base::ui::when::{Clock, When};
-use replicator::internal::undo::UnixMs;
+use replicator::meta::bookmark::UnixMs;
 
 use super::snapshot::{Origin, Snapshot};
 

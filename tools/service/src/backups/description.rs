@@ -6,14 +6,13 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
-use nbd_server::bounded;
-use nbd_server::config::is_name;
-use nbd_server::internal::host::durable;
-use nbd_server::internal::protection::{Account, Kind, Traits};
 use repl_base::Failure;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::tree::{self, cannot};
 use repl_base::system::watched::Stop;
+use repl_cluster::admin::inventory::{Account, Kind, Traits};
+use repl_cluster::config::is_name;
+use repl_cluster::host::{bounded, durable};
 use serde::{Deserialize, Serialize};
 
 use super::restic::{Entry, Repository};

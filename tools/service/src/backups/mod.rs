@@ -9,10 +9,10 @@ pub mod restic;
 pub mod snapshot;
 pub mod storage;
 
-use nbd_server::config::Config;
-use nbd_server::internal::backup::Method;
 use repl_base::Failure;
 use repl_base::system::programs;
+use repl_cluster::config::Config;
+use repl_cluster::config::backup::Method;
 
 use restic::Repository;
 
@@ -26,7 +26,7 @@ pub fn check_method(method: &Method) -> Result<String, Failure> {
                 programs::require(&MOUNT_PROGRAMS)?;
             }
             if program.is_absolute() {
-                nbd_server::program::check(program).map_err(Failure::Failed)?;
+                repl_cluster::host::program::check(program).map_err(Failure::Failed)?;
             }
             Ok(format!("{} can be run", program.display()))
         }

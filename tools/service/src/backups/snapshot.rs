@@ -1,9 +1,9 @@
 //! A backup as restic lists it, and the tags that record its cluster and its order.
 
-use nbd_server::config::Node;
-use nbd_server::startup::superblock;
 use repl_base::Failure;
-use replicator::internal::undo::UnixMs;
+use repl_cluster::config::Node;
+use repl_cluster::startup::superblock;
+use replicator::meta::bookmark::UnixMs;
 use serde::Deserialize;
 
 /// Marks the snapshots that have a description. Only those expire.

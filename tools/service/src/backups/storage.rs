@@ -2,14 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::client::report_of;
-use nbd_server::admin::{Connection, Report, Role};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::backup::{BackupStatus, Storage};
-use nbd_server::internal::host::mount_table;
 use repl_base::Failure;
 use repl_base::nodes::queries::{ask_each, other_hosts, remote_report};
 use repl_base::system::watched::Stop;
+use repl_cluster::admin::backup::{BackupStatus, Storage};
+use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::{Connection, Report, Role};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::mount_table;
 use repl_volume::attach;
 
 use super::restic::Repository;

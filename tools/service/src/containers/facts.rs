@@ -5,11 +5,11 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nbd_server::internal::admin::facts::containers::{self as fact, Containers, Form, Image, Used};
-use nbd_server::internal::config::ServiceConfig;
-use nbd_server::internal::host::path_watch::PathWatch;
-use nbd_server::internal::service_run;
 use repl_base::system::{paths, step};
+use repl_cluster::admin::facts::containers::{self as fact, Containers, Form, Image, Used};
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::host::path_watch::PathWatch;
+use repl_cluster::node::service_run;
 use serde_json::json;
 
 use super::super::record::Record;

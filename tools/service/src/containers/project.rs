@@ -15,8 +15,8 @@ mod upkeep;
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::step;
+use repl_cluster::config::service::ServiceConfig;
 use serde_json::json;
 
 use super::{Container, Engine, api, in_start_order, wrappers};

@@ -10,10 +10,9 @@ use std::sync::atomic::Ordering;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use nbd_server::bounded;
-use nbd_server::internal::host::path_watch::PathWatch;
-use repl_base::system::paths::{self};
-use repl_base::system::shortage;
+use repl_base::system::{paths, shortage};
+use repl_cluster::host::bounded;
+use repl_cluster::host::path_watch::PathWatch;
 
 use super::super::record::Record;
 use super::{Container, DOCKER_UNIT, Engine, Name, Project, id_in, project};

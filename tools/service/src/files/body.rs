@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 
-use nbd_server::bounded;
+use repl_cluster::host::bounded;
 use serde::{Deserialize, Serialize};
 
 use super::state::{Kind, Place, Sum};

@@ -20,10 +20,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::{Code, Severity};
-use nbd_server::config::Node;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::host::path_watch::PathWatch;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::{Code, Severity};
+use repl_cluster::config::Node;
+use repl_cluster::host::path_watch::PathWatch;
 use serde::{Deserialize, Serialize};
 
 use super::class::{self, is_below};

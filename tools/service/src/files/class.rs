@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::config::Node;
-use nbd_server::internal::config::{ServiceConfig, is_host_identity};
+use repl_cluster::config::Node;
+use repl_cluster::config::service::{ServiceConfig, is_host_identity};
 
 use crate::systems::roots;
 

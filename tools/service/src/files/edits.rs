@@ -10,11 +10,10 @@ mod wire;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::{Code, Finding, Severity};
-use nbd_server::config::Config;
-use nbd_server::internal::admin::Advice;
-use nbd_server::internal::host::path_watch::PathWatch;
 use repl_base::system::anchor::Entry;
+use repl_cluster::admin::{Advice, Code, Finding, Severity};
+use repl_cluster::config::Config;
+use repl_cluster::host::path_watch::PathWatch;
 use serde::{Deserialize, Serialize};
 
 use super::body::{Body, Fingerprint};

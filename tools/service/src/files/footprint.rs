@@ -22,15 +22,13 @@ mod series;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
-use nbd_server::bounded;
-use nbd_server::config::Node;
-use nbd_server::internal::host::durable;
-use nbd_server::internal::protection::Kind;
 use repl_base::system::shortage;
+use repl_cluster::admin::inventory::Kind;
+use repl_cluster::config::Node;
+use repl_cluster::host::{bounded, durable};
 use serde::{Deserialize, Serialize};
 
 use super::class::Site;

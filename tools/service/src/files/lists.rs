@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::Report;
-use nbd_server::internal::config::{ServiceConfig, has_host_identity};
 use repl_base::Failure;
 use repl_base::system::mounts;
+use repl_cluster::admin::Report;
+use repl_cluster::config::service::{ServiceConfig, has_host_identity};
 use toml_edit::{Array, DocumentMut};
 
 use super::carry::{self, proposal};

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use nbd_server::lossy;
 use repl_base::system::paths::settings_text;
 use repl_base::system::{anchor, step};
+use repl_cluster::host::lossy;
 
 use super::class::{has_extension, is_below};
 use super::state::Sum;

@@ -11,9 +11,10 @@ use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::protection::{Kind as IdKind, id_of, name_of};
 use nix::libc;
 use repl_base::system::anchor::{open_plain, path_of};
+use repl_cluster::admin::inventory::Kind as IdKind;
+use repl_cluster::node::protection::{id_of, name_of};
 use rustix::fs::{AtFlags, Gid, ResolveFlags, Uid, XattrFlags};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};

@@ -9,11 +9,10 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use nbd_server::bounded;
-use nbd_server::internal::config::VolumeMount;
-use nbd_server::internal::host::durable;
 use repl_base::system::anchor::{Anchor, Entry, path_of, unused_name};
 use repl_base::system::paths::entries_in;
+use repl_cluster::config::service::VolumeMount;
+use repl_cluster::host::{bounded, durable};
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

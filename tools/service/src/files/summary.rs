@@ -8,12 +8,12 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::client::Client;
-use nbd_server::bounded;
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::files::{Stamp, summary_path};
-use nbd_server::internal::admin::{Request, Response};
 use repl_base::Failure;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::files::{Stamp, summary_path};
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::bounded;
 use serde::{Deserialize, Serialize};
 
 use super::edits::Outline;

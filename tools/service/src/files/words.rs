@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 
-use nbd_server::shell::quoted;
+use repl_cluster::host::shell::quoted;
 
 pub(super) const SEE_STATUS: &str = "replctl status --all has the commands";
 const NAMED_MAX: usize = 3;

@@ -8,7 +8,7 @@
 
 use std::os::fd::AsRawFd;
 
-use nbd_server::internal::host::bpf::{Direction, Instruction, Variable};
+use data_path::reactor::bpf::{Direction, Instruction, Variable};
 use nix::libc;
 
 /// Sends no reset and no ICMP error. TCP tries again later, but a UDP sender would get `EPERM`.

@@ -9,7 +9,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use nbd_server::internal::admin::offer::Certificate;
+use repl_cluster::tls::served::Certificate;
 
 use super::{Entry, Item, Look, Record, State};
 

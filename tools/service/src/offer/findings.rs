@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use nbd_server::admin::{Code, Finding, Severity};
-use nbd_server::config::Config;
-use nbd_server::internal::admin::Advice;
-use nbd_server::internal::admin::offer::Certificate;
 use repl_base::ui::output::counted;
+use repl_cluster::admin::{Advice, Code, Finding, Severity};
+use repl_cluster::config::Config;
+use repl_cluster::tls::served::Certificate;
 
 use super::{Item, Record};
 

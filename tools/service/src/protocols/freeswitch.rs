@@ -15,7 +15,7 @@ pub mod store;
 pub(super) mod update;
 mod xml;
 
-use nbd_server::internal::config::ServiceConfig;
+use repl_cluster::config::service::ServiceConfig;
 pub use servers::freeswitch::{DATABASE_DIR, SETTINGS_DIR, UNIT};
 
 use super::{CallConsole, total};

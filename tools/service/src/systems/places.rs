@@ -8,11 +8,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nbd_server::internal::host::account;
-use nbd_server::internal::host::units::find_program;
 use nix::unistd::{Uid, User};
 use repl_base::system::paths::paths_in;
 use repl_base::system::step;
+use repl_cluster::host::account;
+use repl_cluster::host::units::find_program;
 use servers::{Profile, Source};
 
 pub use crate::protocols::file_text;

@@ -2,18 +2,16 @@
 //! and an error means "unknown".
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
+use std::{fs, io};
 
-use nbd_server::bounded;
-use nbd_server::internal::host::clock;
 use procfs::process::Stat;
 use repl_base::system::descriptors::{self, Target};
 use repl_base::system::processes;
 use repl_base::system::shortage::or_absent;
+use repl_cluster::host::{bounded, clock};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use super::SYSTEMD_PID;

@@ -3,9 +3,9 @@
 //! `pbx.target` has MariaDB, Redis, Asterisk and `agent.service` as its members. A second Redis on
 //! port 7000 is no member.
 
-use nbd_server::internal::admin::offer::Transport;
 use repl_base::system::descriptors::Target;
 use repl_base::system::systemd::{Properties, Property};
+use repl_cluster::admin::offer::Transport;
 
 use super::processes::relative_group;
 use super::sockets::{self, UnixListeners};

@@ -7,12 +7,12 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use nbd_server::internal::admin::offer::Transport;
 use netlink_packet_core::{NLM_F_DUMP, NetlinkDeserializable, NetlinkSerializable};
 use procfs::net::{TcpNetEntries, UnixNetEntries, UnixState};
 use procfs::{FromBufRead, FromBufReadSI};
 use repl_base::system::shortage::or_absent;
 use repl_base::system::{netlink, processes};
+use repl_cluster::admin::offer::Transport;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Socket {

@@ -1,4 +1,4 @@
-use nbd_server::admin::{Connection, Membership, Role, Status};
+use repl_cluster::admin::{Connection, Membership, Role, Status};
 use serde_json::json;
 
 /// Returns the status of a node with these peers: name, role and connection state.
@@ -11,7 +11,7 @@ fn status(membership: Option<&str>, peers: &[(&str, &str, &str)]) -> Status {
     let value = json!({
         "resource": "pbx", "node": "a", "role": "Secondary", "membership": membership, "epoch": 1, "primary": null, "quorum": true,
         "suspended": "no", "health": "ok", "health_reason": "", "seq": {}, "volumes": [], "peers": peers, "version": "0",
-        "limits": nbd_server::admin::Limits::default(),
+        "limits": repl_cluster::admin::Limits::default(),
     });
     serde_json::from_value(value).expect("a status")
 }

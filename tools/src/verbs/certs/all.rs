@@ -1,14 +1,14 @@
 //! `replctl certs roll --all`: repeats a step of this host on the others, over the admin's ssh.
 
-use nbd_server::config::{Config, Node};
-use nbd_server::tls::identity::replctl;
-use nbd_server::tls::issued::replaces_secret;
-use nbd_server::tls::secret::Secret;
 use repl_base::Failure;
 use repl_base::nodes::secret::to_paste;
 use repl_base::nodes::ssh::{self, Login};
 use repl_base::nodes::witness_secret;
 use repl_base::ui::output::{print, say};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::tls::identity::replctl;
+use repl_cluster::tls::issued::replaces_secret;
+use repl_cluster::tls::secret::Secret;
 
 /// Sends the secret on stdin, so that no list of processes and no shell history has it.
 pub(super) fn roll(config: &Config, me: &Node, secret: &Secret) -> Result<(), Failure> {

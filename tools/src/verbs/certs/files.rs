@@ -5,19 +5,18 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use nbd_server::bounded;
-use nbd_server::config::{Config, Node, is_name};
-use nbd_server::tls::authority::{Authority, Validity, new_key};
-use nbd_server::tls::files::date;
-use nbd_server::tls::identity::{CLOCKS_DIFFER, replctl, secrets};
-use nbd_server::tls::names::dns_name;
 use repl_base::Failure;
 use repl_base::nodes::secret::failed;
 use repl_base::procedure::rollback::Rollback;
 use repl_base::ui::output::print;
+use repl_cluster::config::{Config, Node, is_name};
+use repl_cluster::host::bounded;
+use repl_cluster::host::shell::quoted;
+use repl_cluster::tls::authority::{Authority, Validity, new_key};
+use repl_cluster::tls::files::date;
+use repl_cluster::tls::identity::{CLOCKS_DIFFER, replctl, secrets};
+use repl_cluster::tls::names::dns_name;
 use tokio_rustls::rustls::pki_types::DnsName;
-
-use nbd_server::shell::quoted;
 
 /// Returns a validity of `days` from now. The start is backdated to allow for clock skew.
 fn validity(days: u32) -> Validity {

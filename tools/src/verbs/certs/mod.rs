@@ -9,9 +9,9 @@ mod tests;
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use nbd_server::config::{Config, Node};
 use repl_base::Failure;
 use repl_base::nodes::{enrolment, secret};
+use repl_cluster::config::{Config, Node};
 
 /// The arguments of `replctl certs`.
 #[derive(Debug, clap::Args)]

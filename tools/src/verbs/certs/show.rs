@@ -2,12 +2,12 @@
 
 use std::time::SystemTime;
 
-use nbd_server::config::{Config, Node};
-use nbd_server::tls::files::{date, ends};
-use nbd_server::tls::identity::{Identity, IdentityError, replctl, secrets};
 use repl_base::Failure;
 use repl_base::nodes::secret::failed;
 use repl_base::ui::output::{print, readable};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::tls::files::{date, ends};
+use repl_cluster::tls::identity::{Identity, IdentityError, replctl, secrets};
 
 pub(super) fn show(config: &Config, node: &Node) -> Result<(), Failure> {
     let text = text(config, node, SystemTime::now())?;
@@ -37,7 +37,7 @@ pub(super) fn text(config: &Config, node: &Node, now: SystemTime) -> Result<Stri
     let mut out = String::new();
     let mut line = |what: &str, text: String| out += &format!("{what:<13}{text}\n");
     let mut next = Vec::new();
-    let secrets = match nbd_server::tls::identity::issued(config, node).map_err(failed)? {
+    let secrets = match repl_cluster::tls::identity::issued(config, node).map_err(failed)? {
         Some(all) => {
             next.extend((all.len() > 1).then(|| {
                 let command = repl_base::nodes::witness_secret::join_command(config, node);

@@ -4,11 +4,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use nbd_server::config::{Config, Node};
-use nbd_server::tls::identity::{Identity, secrets};
-use nbd_server::tls::secret::Secret;
 use repl_base::Failure;
 use repl_base::nodes::secret;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::tls::identity::{Identity, secrets};
+use repl_cluster::tls::secret::Secret;
 use repl_testing::assert_contains;
 
 use super::{files, show};
@@ -290,8 +290,8 @@ fn node_certificates_take_further_names_but_not_those_of_nodes() {
     refused(make("B"), &["impersonate node"]);
     refused(make("a b"), &["neither a DNS name nor an address"]);
     make("pbx.example.org").expect("certificates");
-    let chain = nbd_server::tls::files::certificates(&host.path("tls/a.pem")).expect("the file");
-    let named = nbd_server::tls::names::Named::of(&chain[0]).expect("a certificate");
+    let chain = repl_cluster::tls::files::certificates(&host.path("tls/a.pem")).expect("the file");
+    let named = repl_cluster::tls::names::Named::of(&chain[0]).expect("a certificate");
     assert_eq!(named.names, ["a", "pbx.example.org"]);
 }
 
@@ -335,7 +335,7 @@ fn the_former_secret_stays_while_any_one_node_lacks_the_new_one() {
 
 #[test]
 fn during_a_roll_new_hosts_and_clients_get_the_new_secret() {
-    use nbd_server::tls::authority::Authority;
+    use repl_cluster::tls::authority::Authority;
 
     let (host, fresh) = (Host::new(), Host::new());
     let config = host.config("");
@@ -349,7 +349,7 @@ fn during_a_roll_new_hosts_and_clients_get_the_new_secret() {
     assert!(secret::choose(&config, node, Some(&stranger)).is_err());
 
     files::client(&config, node, "backup", Some(fresh.path("")), 10).unwrap();
-    let chain = nbd_server::tls::files::certificates(&fresh.path("client-cert.pem")).unwrap();
+    let chain = repl_cluster::tls::files::certificates(&fresh.path("client-cert.pem")).unwrap();
     let trusted = fs::read_to_string(fresh.path("ca-cert.pem")).unwrap();
     for (secret, is_issuer) in both.iter().zip([false, true]) {
         let authority = Authority::of(secret).unwrap();

@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::host::child::{self, Waited};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use repl_base::system::processes;
+use repl_cluster::host::child::{self, Waited};
 use tempfile::TempDir;
 
 pub use super::error::{ClusterError, exit};
@@ -516,7 +516,7 @@ impl Cluster {
     /// Returns the contents of a node's log file.
     #[must_use]
     pub fn log(&self, node: usize) -> String {
-        nbd_server::lossy::read(self.log_path(node)).unwrap_or_default()
+        repl_cluster::host::lossy::read(self.log_path(node)).unwrap_or_default()
     }
 
     /// The end of every node's log, for a failure report.

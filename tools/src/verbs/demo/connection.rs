@@ -5,7 +5,7 @@ use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use nbd_server::nbd::client::{Client, ClientError, Options};
+use repl_cluster::nbd_client::{Client, ClientError, Options};
 
 /// A handle that closes a connection from another thread. A thread that is blocked on the
 /// connection gets an error.

@@ -27,7 +27,6 @@ pub mod exit {
 
 /// An error from an operation on the cluster.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ClusterError {
     /// An operation on a file or process failed.
     #[error("cannot {what} {}: {source}", path.display())]

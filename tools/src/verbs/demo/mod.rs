@@ -37,10 +37,10 @@ use std::time::{Duration, Instant};
 use repl_base::Failure;
 use repl_base::system::signals;
 use repl_base::ui::output::print;
+use repl_cluster::admin::Role;
+use repl_cluster::nbd_client::ClientError;
 
 use cluster::{Cluster, ClusterError, Programs, Spec};
-use nbd_server::admin::Role;
-use nbd_server::nbd::client::ClientError;
 pub use place::scratch_dir;
 pub use process::{Finished, finish};
 pub use repl_base::system::host::probe_direct_io;
@@ -64,7 +64,6 @@ pub struct DemoArgs {
 
 /// An error that prevented the demo from finishing.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum DemoError {
     /// A cluster operation failed.
     #[error(transparent)]

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::host::runner::Runner;
+use repl_cluster::host::runner::Runner;
 
 /// The result of a command that has exited.
 #[derive(Clone, Debug)]

@@ -1,6 +1,6 @@
 //! The output of `replctl status --json`, as an external program would parse it.
 
-use nbd_server::admin::{Connection, DiskState, Role, Suspended};
+use repl_cluster::admin::{Connection, DiskState, Role, Suspended};
 use serde::Deserialize;
 
 /// One node's view of the resource.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use nbd_server::nbd::NbdError;
-use nbd_server::nbd::client::{ClientError, ClientRequest};
+use data_path::nbd::NbdError;
+use repl_cluster::nbd_client::{ClientError, ClientRequest};
 
 use super::connection;
 use super::workload::{Tally, Volume};
@@ -56,7 +56,6 @@ pub fn verify(socket: &Path, volumes: &[Arc<Volume>], tally: &Tally) -> Result<u
 
 /// An error that prevented a verification from completing.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum VerifyError {
     /// The connection failed.
     #[error(transparent)]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use repl_base::Failure;
-use replicator::internal::undo::{bookmark_of, time_of};
+use replicator::journal::batch::labels::{bookmark_of, time_of};
 use replicator::journal::batch::{self, BATCH_BLOCKS_MAX, BatchFault, Header, Kind};
 use replicator::journal::log::INFLIGHT_BLOCKS_MAX;
 use replicator::journal::scan::{Decision, Seen, scan, scan_applied};

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use nbd_server::config::size;
 use repl_base::ui::when::Clock;
-use replicator::internal::undo::UnixMs;
+use repl_cluster::config::size;
+use replicator::meta::bookmark::UnixMs;
 use serde::Serialize;
 
 /// One item of the output.

@@ -10,10 +10,10 @@ mod sums;
 
 use std::io;
 
-use nbd_server::config::{Config, Node, NodeRole};
 use repl_base::Failure;
 use repl_base::nodes::on_disk::{self, Disk, is_running};
 use repl_base::ui::output::{Reader, print, to_json};
+use repl_cluster::config::{Config, Node, NodeRole};
 use replicator::io::DiskError;
 
 use self::line::{Damage, Line};

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use nbd_server::config::{self, Config, Node};
 use repl_base::Failure;
+use repl_cluster::config::{self, Config, Node};
 use replicator::journal::scan::{Decision, scan};
 use replicator::meta::superblock::Superblock;
 use replicator::recover::BlockRead;

@@ -5,20 +5,20 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use nbd_server::config::{Config, DEFAULT_FILE, Node, NodeRole};
-use nbd_server::shell::quoted;
-use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
+use repl_base::nodes::secret::to_paste;
 use repl_base::procedure::rollback::Rollback;
 use repl_base::system::drbd::{self, Disk, Resource, State};
 use repl_base::system::paths::{create_private_dirs, real};
 use repl_base::system::{programs, systemd};
+use repl_cluster::config::{Config, DEFAULT_FILE, Node, NodeRole};
+use repl_cluster::host::shell::quoted;
+use repl_cluster::tls::identity::replctl;
 
 use super::host::Host;
 use super::plan::{self, Kind, PORT, Plan, Storage, nbd_address};
 use super::steps::{Again, Steps};
 use super::{InitArgs, Prepare};
-use repl_base::nodes::secret::to_paste;
 
 /// A DRBD resource that is up on this host.
 pub(super) struct Source {

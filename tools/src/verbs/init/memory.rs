@@ -1,7 +1,7 @@
 //! Chooses the buffer memory of `repld` by the size of the first host.
 
-use nbd_server::config::{MEMORY_BYTES_MIN, size};
 use repl_base::Failure;
+use repl_cluster::config::{MEMORY_BYTES_MIN, size};
 
 use super::InitArgs;
 use super::host::Host;

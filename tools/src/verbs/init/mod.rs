@@ -18,15 +18,14 @@ mod undo;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use nbd_server::atomic_file;
-use nbd_server::config::{Config, ConfigError, DEFAULT_FILE, Node, size};
-use nbd_server::shell::quoted;
 use repl_base::Failure;
-use repl_base::nodes::secret;
-use repl_base::nodes::secret::Keys;
+use repl_base::nodes::secret::{self, Keys};
 use repl_base::procedure::rollback::Rollback;
 use repl_base::system::systemd;
 use repl_base::ui::output::{is_brief, print};
+use repl_cluster::config::{Config, ConfigError, DEFAULT_FILE, Node, size};
+use repl_cluster::host::atomic_file;
+use repl_cluster::host::shell::quoted;
 use repl_service_check as check;
 use repl_volume::create::{self, Contents};
 
@@ -193,7 +192,7 @@ pub(crate) fn init(
     if config.nodes.len() == 2 {
         eprintln!(
             "replctl: with only two hosts, I/O stops when one fails: {}",
-            nbd_server::internal::admin::PAIR_REMEDIES
+            repl_cluster::admin::partner::REMEDIES
         );
     }
     if let Some(drbd) = &drbd {

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::lookup;
 use repl_base::Failure;
 use repl_base::nodes::queries::ask_each;
+use repl_cluster::admin::lookup;
+use repl_cluster::config::{Config, Node};
 
 /// How long another host may take to accept a connection.
 const TIMEOUT: Duration = Duration::from_secs(1);

@@ -6,14 +6,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
-use nbd_server::config::{BLOCK_BYTES, JOURNAL_BYTES_MIN, size};
-use nbd_server::internal::config::UNDO_BYTES_MIN;
+use repl_base::Failure;
+use repl_cluster::config::limits::UNDO_BYTES_MIN;
+use repl_cluster::config::{BLOCK_BYTES, JOURNAL_BYTES_MIN, size};
+use repl_cluster::host::net::split_name;
 
 use super::host::{Host, is_link_local};
 use super::{InitArgs, RESOURCE, memory};
-use nbd_server::internal::host::net::split_name;
-
-use repl_base::Failure;
 
 /// The default replication port.
 pub(super) const PORT: u16 = 7789;

@@ -3,8 +3,8 @@
 use std::io::{BufRead, Write};
 use std::path::{Path, PathBuf};
 
-use nbd_server::config::size;
 use repl_base::Failure;
+use repl_cluster::config::size;
 
 use super::host::Host;
 use super::{InitArgs, plan};

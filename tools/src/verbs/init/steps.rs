@@ -2,16 +2,16 @@
 
 use std::path::Path;
 
-use nbd_server::config::{Config, DEFAULT_FILE, Node, NodeRole};
-use nbd_server::shell::quoted;
-use nbd_server::tls::identity::replctl;
-use nbd_server::tls::issued::replaces_secret;
-use nbd_server::tls::secret::Secret;
 use repl_base::nodes::enrolment::enrol_command;
 use repl_base::nodes::secret::to_paste;
 use repl_base::nodes::witness_secret;
 use repl_base::system::systemd;
 use repl_base::ui::output::is_brief;
+use repl_cluster::config::{Config, DEFAULT_FILE, Node, NodeRole};
+use repl_cluster::host::shell::quoted;
+use repl_cluster::tls::identity::replctl;
+use repl_cluster::tls::issued::replaces_secret;
+use repl_cluster::tls::secret::Secret;
 
 /// The `init` command for the other hosts.
 pub(super) struct Again {

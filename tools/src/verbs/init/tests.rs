@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use nbd_server::config::Config;
+use repl_cluster::config::Config;
 use repl_testing::assert_contains;
 
 use super::*;
@@ -82,7 +82,10 @@ fn witnesses_ipv6_addresses_and_small_volumes_are_accepted() {
     let (config, _) = config(&typed);
     assert_eq!(config.nodes[0].address.to_string(), "[fd00::1]:7789");
     assert_eq!(config.nodes[1].address.to_string(), "[fd00::2]:7790");
-    assert_eq!(config.nodes[2].role, nbd_server::config::NodeRole::Witness);
+    assert_eq!(
+        config.nodes[2].role,
+        repl_cluster::config::NodeRole::Witness
+    );
     assert_eq!(config.journal.size_bytes, 64 << 20);
 }
 
@@ -265,7 +268,7 @@ fn a_host_that_is_started_already_leaves_less_to_type() {
 }
 
 fn again(command: String) -> steps::Again {
-    let secret = Some(nbd_server::tls::secret::Secret::generate().unwrap());
+    let secret = Some(repl_cluster::tls::secret::Secret::generate().unwrap());
     steps::Again { command, secret }
 }
 
@@ -309,7 +312,7 @@ fn the_default_journal_is_as_large_as_all_volumes_within_its_limits() {
     assert_eq!(journal(&three(&["a=100MiB", "b=28MiB"])), 128 << 20);
     assert_eq!(
         journal(&three(&["a=4MiB"])),
-        nbd_server::config::JOURNAL_BYTES_MIN
+        repl_cluster::config::JOURNAL_BYTES_MIN
     );
     let mut given = three(&["a=4MiB"]);
     given.journal = Some("2GiB".to_owned());

@@ -3,8 +3,8 @@
 //! The proposal is only printed. Each host may run `init`, and all must write the same file whatever
 //! their free space. And a script that does not ask for undo must not reserve its space.
 
-use nbd_server::config::{Config, Node, NodeRole, size};
-use nbd_server::shell::quoted;
+use repl_cluster::config::{Config, Node, NodeRole, size};
+use repl_cluster::host::shell::quoted;
 use repl_volume::undo::sizing::size_within;
 
 /// Stands for the proposal on a short screen.

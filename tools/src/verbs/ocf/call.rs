@@ -5,12 +5,13 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::client::{Client, ClientError};
-use nbd_server::admin::{ExitCode, Report, Role};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::{Request, Response, plain_quorum_of};
-use nbd_server::restart::{self, Restart};
 use repl_base::Failure;
+use repl_cluster::admin::client::{Client, ClientError};
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::quorums::plain_quorum_of;
+use repl_cluster::admin::{ExitCode, Report, Role};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::restart::{self, Restart};
 use repl_pacemaker::partner::{self, Pair};
 use repl_volume::attach;
 

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use nbd_server::admin::{Connection, DiskState, Health, Role, Status};
 use repl_base::nodes::queries::has_current_disks;
+use repl_cluster::admin::{Connection, DiskState, Health, Role, Status};
 
 /// The OCF exit codes that this agent uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

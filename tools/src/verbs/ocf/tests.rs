@@ -1,7 +1,7 @@
 use std::os::unix::net::{UnixListener, UnixStream};
 
-use nbd_server::admin::{Limits, Status};
 use nix::sys::socket::{Backlog, listen};
+use repl_cluster::admin::{Limits, Status};
 use serde_json::json;
 
 use super::call::COMES_UP_WITHIN;

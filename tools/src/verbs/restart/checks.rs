@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::client::report_of;
-use nbd_server::admin::service::{Phase, ServiceView};
-use nbd_server::admin::{ExitCode, Report, Role, Status, Stopping};
-use nbd_server::config::{Config, Node};
-use nbd_server::{pacemaker, running};
 use repl_base::Failure;
 use repl_base::nodes::queries::{ask_all, judge, service_view};
 use repl_base::system::programs::poll;
+use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::service::{Phase, ServiceView};
+use repl_cluster::admin::{ExitCode, Report, Role, Status, Stopping};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::node::{pacemaker, running};
 use repl_failover as failover;
 use repl_volume::attach;
 
@@ -194,7 +194,7 @@ fn service_obstacle(
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::admin::{Connection, Membership};
+    use repl_cluster::admin::{Connection, Membership};
 
     use super::*;
 
@@ -282,7 +282,7 @@ mod tests {
 
     #[test]
     fn only_a_running_service_without_a_move_of_this_term_permits_a_restart() {
-        use nbd_server::admin::service::{Move, ServiceReport};
+        use repl_cluster::admin::service::{Move, ServiceReport};
 
         let site = repl_testing::Site::new("a");
         for (phase, planned_in, knows_reservations, may_restart) in [

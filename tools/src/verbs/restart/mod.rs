@@ -10,13 +10,13 @@ mod peers;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use nbd_server::admin::client::{as_it_runs, report_of, status_of};
-use nbd_server::admin::{AdminError, ExitCode, Membership, Role, Status};
-use nbd_server::config::{Config, Node};
-use nbd_server::restart::{self, Options, RestartError};
 use repl_base::Failure;
 use repl_base::nodes::queries::{has_current_disks, service_view};
 use repl_base::ui::bar::Waiting;
+use repl_cluster::admin::client::{as_it_runs, report_of, status_of};
+use repl_cluster::admin::{AdminError, ExitCode, Membership, Role, Status};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::restart::{self, Options, RestartError};
 use repl_failover as failover;
 use repl_volume::attach;
 
@@ -119,9 +119,10 @@ pub(crate) fn await_rejoined(node: &Node, before: &Status) -> Result<(), Failure
 }
 
 fn restart_repld(config: &Config, node: &Node, args: &RestartArgs) -> Result<(), Failure> {
-    let mut options = Options::default();
-    options.reservation_ms = args.reservation * 1000;
-    options.force = args.force;
+    let options = Options {
+        reservation_ms: args.reservation * 1000,
+        force: args.force,
+    };
     let bar = Waiting::start("restart", options.reservation_ms.into());
     let result = restart::request(node, &options);
     drop(bar);
@@ -133,7 +134,6 @@ fn restart_repld(config: &Config, node: &Node, args: &RestartArgs) -> Result<(),
         }
         RestartError::Refused(error) | RestartError::Failed(error) => error.into(),
         RestartError::Client(error) => error.into(),
-        error => failed!("{error}"),
     })?;
     let (version, pause) = (&done.version, Duration::from_millis(done.pause_ms));
     if done.is_primary {
@@ -178,7 +178,7 @@ fn refusal(code: ExitCode, why: &str) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::admin::DiskState;
+    use repl_cluster::admin::DiskState;
 
     use super::*;
 

@@ -1,12 +1,12 @@
 //! Tests whether the config file, the secret and the certificates, as they are now, lead to the
 //! peers. The running `repld` may only have connections that are older than an edit.
 
-use nbd_server::admin::client::ClientError;
-use nbd_server::admin::{Connection, ExitCode, Membership, PeerStatus, Report, remote};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::plain_quorum_of;
 use repl_base::Failure;
 use repl_base::nodes::queries::ask_each;
+use repl_cluster::admin::client::ClientError;
+use repl_cluster::admin::quorums::plain_quorum_of;
+use repl_cluster::admin::{Connection, ExitCode, Membership, PeerStatus, Report, remote};
+use repl_cluster::config::{Config, Node};
 
 use super::refusal;
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use nbd_server::admin::lease::Lease;
-use nbd_server::nbd::client::claim::OpenError;
-use nbd_server::nbd::client::{Client, ClientError, ClientRequest, Options, Uri};
 use repl_base::Failure;
 use repl_base::ui::bar;
+use repl_cluster::admin::lease::Lease;
+use repl_cluster::nbd_client::claim::OpenError;
+use repl_cluster::nbd_client::{Client, ClientError, ClientRequest, Options, Uri};
 
 use super::file::{Change, FRAME_BYTES, Reader};
 use super::site::{POLL, Site};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use nbd_server::admin::{AdminError, ExitCode, Report};
-use nbd_server::pacemaker;
 use repl_base::Failure;
+use repl_cluster::admin::{AdminError, ExitCode, Report};
+use repl_cluster::node::pacemaker;
 
 use super::plan::{Part, Plan};
 use super::site::Site;
@@ -15,7 +15,7 @@ const DETACH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Returns whether the service has to be stopped first. Fails if the operator has to stop a client.
 pub(super) fn needs_stop(site: &Site<'_>, report: &Report, plan: &Plan) -> Result<bool, Failure> {
     let is_wanted = report
-        .service_state
+        .service
         .as_ref()
         .is_some_and(|s| s.phase.is_some() && !s.stopped);
     let is_used = |part: &&Part| is_wanted && site.config.service_may_use(&part.name);

@@ -4,15 +4,15 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use nbd_server::config::size;
 use nix::sys::statvfs::statvfs;
 use repl_base::Failure;
 use repl_base::nodes::room::{Data, Survey};
 use repl_base::ui::bar;
 use repl_base::ui::output::counted;
+use repl_cluster::config::size;
 use repl_volume::undo::reader::{PointReader, ReadError};
-use replicator::internal::undo::Point;
 use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64};
+use replicator::undo::point::Point;
 
 use super::file::{CHANGE_BYTES_MAX, Change, FRAME_BYTES};
 use super::plan::Part;

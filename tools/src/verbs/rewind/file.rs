@@ -9,9 +9,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use crc32fast::Hasher;
-use nbd_server::admin::lease::Lease;
-use nbd_server::internal::host::durable;
-use nbd_server::internal::rewind::Names;
+use repl_cluster::admin::lease::Lease;
+use repl_cluster::host::durable;
+use repl_cluster::node::rewind::Names;
 use serde::{Deserialize, Serialize};
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};

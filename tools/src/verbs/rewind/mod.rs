@@ -14,14 +14,14 @@ mod steps;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use nbd_server::admin::Report;
-use nbd_server::admin::client::report_of;
-use nbd_server::config::{Config, Node};
 use repl_base::Failure;
 use repl_base::system::signals;
 use repl_base::ui::help::seconds;
 use repl_base::ui::output::print;
 use repl_base::ui::when::{Clock, When};
+use repl_cluster::admin::Report;
+use repl_cluster::admin::client::report_of;
+use repl_cluster::config::{Config, Node};
 use repl_operate::relocate::orders::{self, StopStart};
 use repl_volume::undo::{mark, select};
 
@@ -192,7 +192,7 @@ fn carry_out(
         true => INTERRUPTED_WITH_SERVICE,
         false => INTERRUPTED,
     });
-    let is_stopped = report.service_state.as_ref().is_some_and(|s| s.stopped);
+    let is_stopped = report.service.as_ref().is_some_and(|s| s.stopped);
     if stops_service {
         let stopped = match plan.leaves_damage() {
             true => order(site, StopStart::Stop),
@@ -235,7 +235,7 @@ fn resume_service(site: &Site<'_>, starts: bool) -> Result<(), Failure> {
         eprintln!("replctl: {}", order(site, StopStart::Start)?);
         return rescue::disarm(site);
     }
-    if report_of(site.node).is_ok_and(|r| r.service_state.is_some_and(|service| service.stopped)) {
+    if report_of(site.node).is_ok_and(|r| r.service.is_some_and(|service| service.stopped)) {
         eprintln!("replctl: the service is stopped until you run replctl service start");
     }
     Ok(())

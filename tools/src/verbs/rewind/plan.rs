@@ -1,15 +1,16 @@
 //! Decides which volume goes to which point, for `--to`, `--finish` and `--abandon`.
 
-use nbd_server::admin::{Report, VolumeStatus};
-use nbd_server::internal::rewind::state::Goal;
-use nbd_server::internal::rewind::trail::{self, Progress};
-use nbd_server::startup::superblock;
 use repl_base::Failure;
 use repl_base::ui::when::{Chosen, Clock, NoPoint, When};
+use repl_cluster::admin::{Report, VolumeStatus};
+use repl_cluster::node::rewind::state::Goal;
+use repl_cluster::node::rewind::trail::{self, Progress};
+use repl_cluster::startup::superblock;
 use repl_volume::undo::{others, select};
-use replicator::internal::undo::{Catalogue, Point};
 use replicator::meta::volumes::Volumes;
 use replicator::types::VolumeId;
+use replicator::undo::catalogue::Catalogue;
+use replicator::undo::point::Point;
 use replicator::write_lease::LeaseNumber;
 
 use super::site::Site;
@@ -288,7 +289,9 @@ impl<'a> Planner<'a> {
 
     /// Says how to make `node` the Primary.
     fn promotion(&self, node: &str) -> String {
-        if self.site.config.failover.is_some() || nbd_server::pacemaker::manages(self.site.node) {
+        if self.site.config.failover.is_some()
+            || repl_cluster::node::pacemaker::manages(self.site.node)
+        {
             format!("run replctl move {node}")
         } else {
             format!("run replctl demote here and replctl promote on {node}")

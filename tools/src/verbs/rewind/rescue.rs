@@ -1,10 +1,10 @@
 //! Starts the service again after a rewind that was killed while no volume was locked.
 
-use nbd_server::admin::client::report_of;
-use nbd_server::internal::admin::placement::{Orders, Switch};
 use repl_base::Failure;
 use repl_base::procedure::{Process, Rescue, Runtime};
 use repl_base::ui::when::Clock;
+use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::placement::{Orders, Switch};
 use repl_operate::relocate::orders;
 
 use super::site::{Site, lock_path};

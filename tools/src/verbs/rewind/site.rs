@@ -5,20 +5,20 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use nbd_server::admin::client::{Client, report_of};
-use nbd_server::admin::lease::Lease;
-use nbd_server::admin::{AdminError, ExitCode, Report};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::{Request, Response};
-use nbd_server::internal::points::Files;
-use nbd_server::internal::rewind::Names;
-use nbd_server::nbd::client::claim::{self, OpenError};
 use repl_base::Failure;
 use repl_base::nodes::send::send;
 use repl_base::procedure::Lock;
 use repl_base::system::programs::poll;
+use repl_cluster::admin::client::{Client, report_of};
+use repl_cluster::admin::lease::Lease;
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::{AdminError, ExitCode, Report};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::nbd_client::claim::{self, OpenError};
+use repl_cluster::node::points::Files;
+use repl_cluster::node::rewind::Names;
 use repl_volume::undo::local;
-use replicator::internal::undo::{Catalogue, Tables};
+use replicator::undo::catalogue::{Catalogue, Tables};
 
 pub(super) const POLL: Duration = Duration::from_millis(50);
 

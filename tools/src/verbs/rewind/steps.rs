@@ -6,14 +6,14 @@
 //! 3. Write the changes.
 //! 4. Set the closing mark, rename the file, unlock the volumes, and delete the file.
 
-use nbd_server::admin::client::report_of;
-use nbd_server::admin::{AdminError, Report};
-use nbd_server::internal::host::durable;
-use nbd_server::internal::rewind::state::{Goal, Phase, RewindState, RewindVolume};
 use repl_base::Failure;
+use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::{AdminError, Report};
+use repl_cluster::host::durable;
+use repl_cluster::node::rewind::state::{Goal, Phase, RewindState, RewindVolume};
 use repl_volume::undo::mark;
-use replicator::internal::undo::Point;
 use replicator::types::VolumeId;
+use replicator::undo::point::Point;
 use replicator::write_lease::LeaseNumber;
 
 use super::differences::Differences;

@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use nbd_server::admin::{LostBlocks, Status};
-use nbd_server::config::Node;
-use nbd_server::internal::admin::Request;
-use repl_base::Failure;
 use repl_base::nodes::send::send;
-use repl_base::text;
 use repl_base::ui::output::counted;
+use repl_base::{Failure, text};
+use repl_cluster::admin::protocol::Request;
+use repl_cluster::admin::{LostBlocks, Status};
+use repl_cluster::config::Node;
 use repl_volume::block_use::{self, BlockUse};
 
 /// How long the zeroing of one block may take. It includes a search for a copy.

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::ExitCode;
-use nbd_server::admin::client::{Client, ClientError, as_it_runs};
-use nbd_server::admin::lease::{self as leases, Lease, LeaseError};
-use nbd_server::attached::{Candidate, candidates};
-use nbd_server::bounded;
-use nbd_server::config::{Config, Node};
 use repl_base::Failure;
+use repl_cluster::admin::ExitCode;
+use repl_cluster::admin::client::{Client, ClientError, as_it_runs};
+use repl_cluster::admin::lease::{self as leases, Lease, LeaseError};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::bounded;
+use repl_cluster::node::attached::{Candidate, candidates};
 
 use super::attachment::Attachment;
 use super::holder::control;

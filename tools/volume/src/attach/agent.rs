@@ -5,11 +5,11 @@
 
 use std::path::Path;
 
-use nbd_server::admin::client::as_it_runs;
-use nbd_server::config::Node;
-use nbd_server::unix;
 use repl_base::Failure;
 use repl_base::system::paths::real;
+use repl_cluster::admin::client::as_it_runs;
+use repl_cluster::config::Node;
+use repl_cluster::host::unix;
 
 use super::absolute;
 use super::detach::{DetachArgs, detach};
@@ -62,7 +62,7 @@ pub fn detach_all(node: Option<&Node>) -> Result<(), Failure> {
 mod tests {
     use std::process::Command;
 
-    use nbd_server::attached::ROOT;
+    use repl_cluster::node::attached::ROOT;
     use tempfile::TempDir;
 
     use super::*;

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use nbd_server::admin::lease::Lease;
-use nbd_server::attached::Setup;
-use nbd_server::bounded;
+use repl_cluster::admin::lease::Lease;
+use repl_cluster::host::bounded;
+use repl_cluster::node::attached::Setup;
 use serde::{Deserialize, Serialize};
 
 use super::state::State;

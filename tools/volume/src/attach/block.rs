@@ -5,11 +5,11 @@ use std::io::{ErrorKind, Seek, SeekFrom};
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use nbd_server::bounded;
-use nbd_server::internal::host::mount_table::{self, Mount};
 use nix::fcntl::OFlag;
 use repl_base::system::paths::entries_in;
 use repl_base::system::processes;
+use repl_cluster::host::bounded;
+use repl_cluster::host::mount_table::{self, Mount};
 
 /// Returns the mounts of the file system on a block device.
 pub(super) fn mounts(device: &Path) -> Vec<Mount> {

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::client::as_it_runs;
-use nbd_server::config::Node;
 use repl_base::system::programs::{is_in_path, missing};
+use repl_cluster::admin::client::as_it_runs;
+use repl_cluster::config::Node;
 
 use super::attachment::Attachment;
 use super::block::{is_read_only, opener, user};

@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::client::as_it_runs;
-use nbd_server::config::Node;
-use nbd_server::internal::host::mount_table::Mount;
 use repl_base::Failure;
+use repl_cluster::admin::client::as_it_runs;
+use repl_cluster::config::Node;
+use repl_cluster::host::mount_table::Mount;
 use serde::{Deserialize, Serialize};
 
 use super::attachment::Attachment;
@@ -64,7 +64,7 @@ pub fn attached(node: &Node) -> Vec<Attached> {
 /// Like [`attached`], with the used devices of `nbd-client`.
 pub fn with_plain(node: &Node) -> Vec<Attached> {
     let mut all = attached(node);
-    for used in nbd_server::attached::used_devices(&as_it_runs(node)) {
+    for used in repl_cluster::node::attached::used_devices(&as_it_runs(node)) {
         if !State::of(used.path()).exists() {
             all.push(Attached {
                 volume: used.volume().to_owned(),

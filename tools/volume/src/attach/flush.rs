@@ -8,8 +8,8 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::host::child::{self, Waited};
 use repl_base::system::paths::entries_in;
+use repl_cluster::host::child::{self, Waited};
 
 use super::block::{is_read_only, user};
 use super::devices::records;

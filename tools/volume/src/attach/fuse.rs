@@ -7,15 +7,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use nbd_server::bounded;
-use nbd_server::internal::host::child::{self, Waited};
-use nbd_server::internal::host::mount_table;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use repl_base::Failure;
-use repl_base::system::mounts;
-use repl_base::system::processes;
 use repl_base::system::programs::poll;
+use repl_base::system::{mounts, processes};
+use repl_cluster::host::child::{self, Waited};
+use repl_cluster::host::{bounded, mount_table};
 
 use super::probe::{self, Answer};
 use super::state::State;
@@ -65,7 +63,7 @@ pub(super) fn attach(
     let output = File::create(&log).map_err(not_created)?;
     let again = output.try_clone().map_err(not_created)?;
     let export = leased.unwrap_or(request.volume);
-    let uri = nbd_server::nbd::client::Uri::unix(export, request.socket).to_string();
+    let uri = repl_cluster::nbd_client::Uri::unix(export, request.socket).to_string();
     let volume = state.volume();
     // `setsid` lets nbdfuse outlive this command and the login session.
     let mut child = Command::new("setsid")

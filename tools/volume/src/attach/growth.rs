@@ -4,11 +4,11 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::client::{as_it_runs, status_of};
-use nbd_server::config::Node;
-use nbd_server::internal::host::mount_table::Mount;
 use repl_base::Failure;
 use repl_base::system::programs;
+use repl_cluster::admin::client::{as_it_runs, status_of};
+use repl_cluster::config::Node;
+use repl_cluster::host::mount_table::Mount;
 
 use super::devices::records;
 use super::holder::control;

@@ -39,7 +39,7 @@ pub(super) fn resend_soon(device: &Path, soon: bool) -> io::Result<()> {
 
 /// Reverses [`resend_soon`], unless the device's next user has chosen its own time.
 pub(super) fn restore_resend_time(device: &Path) {
-    let ms = nbd_server::bounded::text(attribute(device, "queue/io_timeout"));
+    let ms = repl_cluster::host::bounded::text(attribute(device, "queue/io_timeout"));
     if ms.is_ok_and(|ms| ms.trim().parse() == Ok(IO_TIMEOUT_MS)) {
         let _ = resend_soon(device, false);
     }

@@ -8,10 +8,6 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use nbd_server::attached::used_devices;
-use nbd_server::bounded;
-use nbd_server::config::{Config, DEFAULT_FILE};
-use nbd_server::internal::host::mount_table;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use repl_base::Failure;
@@ -19,6 +15,9 @@ use repl_base::system::host::host_name;
 use repl_base::system::paths::{entries_in, real};
 use repl_base::system::programs::{ask, finish};
 use repl_base::system::{descriptors, processes, systemd};
+use repl_cluster::config::{Config, DEFAULT_FILE};
+use repl_cluster::host::{bounded, mount_table};
+use repl_cluster::node::attached::used_devices;
 
 use super::holder::shutdown::{PATIENCE, Stall};
 use super::{DetachArgs, block, lease, nbd_device};

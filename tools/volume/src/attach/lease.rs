@@ -3,16 +3,16 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::ExitCode;
-use nbd_server::admin::client::Client;
-use nbd_server::admin::lease::{self, Lease, LeaseError};
-use nbd_server::config::{Config, Node};
-use nbd_server::nbd::client::Client as NbdClient;
-use nbd_server::pacemaker;
 use repl_base::Failure;
 use repl_base::nodes::queries::{ask_each, other_hosts};
 use repl_base::system::paths::absolute;
 use repl_base::system::tree::cannot;
+use repl_cluster::admin::ExitCode;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::lease::{self, Lease, LeaseError};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::nbd_client::Client as NbdClient;
+use repl_cluster::node::pacemaker;
 
 use super::attachment::{Attachment, Origin};
 use super::holder::control;

@@ -11,12 +11,12 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::host::mount_table::{self, Mount};
-use nbd_server::lossy;
 use repl_base::Failure;
 use repl_base::system::mounts::Mounted;
 use repl_base::system::owner::Owner;
 use repl_base::system::paths::{entries_in, real};
+use repl_cluster::host::lossy;
+use repl_cluster::host::mount_table::{self, Mount};
 
 use super::detach::{DetachArgs, detach};
 use super::state::{Mark, State};

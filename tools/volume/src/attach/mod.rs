@@ -51,10 +51,6 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use nbd_server::admin::client::{as_it_runs, status_of};
-use nbd_server::bounded;
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::migration::Progress;
 use repl_base::Failure;
 use repl_base::nodes::on_disk;
 use repl_base::procedure::rollback::Rollback;
@@ -63,6 +59,10 @@ use repl_base::system::owner::Owner;
 use repl_base::system::paths::real;
 use repl_base::system::programs::{CHANGE, finish, missing};
 use repl_base::ui::help::seconds;
+use repl_cluster::admin::client::{as_it_runs, status_of};
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::host::bounded;
+use repl_cluster::node::migration::Progress;
 
 use block::{bytes, is_usable, user};
 use detach::remove_device;

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use nbd_server::config::Config;
 use repl_base::system::paths::entries_in;
 use repl_base::system::systemd;
+use repl_cluster::config::Config;
 
 const DIR: &str = "/dev/replicator";
 

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use nbd_server::bounded;
+use repl_cluster::host::bounded;
 
 use super::netlink::Nbd;
 

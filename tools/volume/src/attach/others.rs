@@ -9,11 +9,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use nbd_server::bounded;
-use nbd_server::internal::host::mount_table;
-use nbd_server::lossy;
-use nbd_server::shell::quoted;
 use repl_base::system::paths::entries_in;
+use repl_cluster::host::shell::quoted;
+use repl_cluster::host::{bounded, lossy, mount_table};
 
 use super::probe::{self, Answer};
 use super::server::{self, Link};

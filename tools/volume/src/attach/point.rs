@@ -11,20 +11,19 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use nbd_server::config::Node;
-use nbd_server::internal::host::mount_table;
 use repl_base::Failure;
 use repl_base::procedure::rollback::Rollback;
 use repl_base::system::paths::text_or_empty;
 use repl_base::system::tree::cannot;
+use repl_cluster::config::Node;
+use repl_cluster::host::mount_table;
 
 use super::block::{is_read_only, opener, user};
 use super::detach::remove_device;
 use super::existing::lost_server_message;
 use super::lock::Lock;
 use super::state::{Mark, State};
-use super::{AttachArgs, AttachRequest, Method, former_sector_bytes};
-use super::{fuse, kernel, programs};
+use super::{AttachArgs, AttachRequest, Method, former_sector_bytes, fuse, kernel, programs};
 
 pub use super::state::POINT_FILE_NAME as FILE_NAME;
 pub(crate) use home::Home;

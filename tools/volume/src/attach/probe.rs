@@ -9,8 +9,8 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-use nbd_server::internal::host::child;
 use repl_base::system::programs::finish;
+use repl_cluster::host::child;
 
 use super::lock::Byte;
 pub(super) use reader::BYTES;

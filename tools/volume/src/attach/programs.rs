@@ -4,9 +4,9 @@
 
 use std::path::Path;
 
-use nbd_server::internal::admin::facts::needs::Client;
 use repl_base::Failure;
 use repl_base::system::programs::{is_in_path, missing};
+use repl_cluster::admin::facts::needs::Client;
 
 use super::{Method, run};
 

@@ -5,8 +5,8 @@
 use std::fs;
 use std::path::Path;
 
-use nbd_server::bounded;
-use nbd_server::nbd::protocol::TransmissionFlags;
+use data_path::nbd::protocol::TransmissionFlags;
+use repl_cluster::host::bounded;
 
 use super::nbd_device::attribute;
 use super::state::State;

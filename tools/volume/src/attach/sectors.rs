@@ -5,8 +5,8 @@
 
 use std::time::{Duration, Instant};
 
-use nbd_server::nbd::client::ClientError;
 use repl_base::Failure;
+use repl_cluster::nbd_client::ClientError;
 use zerocopy::{BigEndian, LittleEndian, U16, U32};
 
 use super::{AttachRequest, server};

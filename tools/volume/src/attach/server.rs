@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nbd_server::admin;
-use nbd_server::nbd::client::{Client, ClientError, Options, Uri};
-use nbd_server::unix::{is_bound, listens};
 use repl_base::Failure;
 use repl_base::nodes::queries::report_within;
+use repl_cluster::admin;
+use repl_cluster::host::unix::{is_bound, listens};
+use repl_cluster::nbd_client::{Client, ClientError, Options, Uri};
 
 use super::holder::control;
 use super::probe::{self, Answer};
@@ -82,7 +82,7 @@ pub(super) fn primary(socket: &Path) -> Option<String> {
 
 /// Returns whether the `repld` that has this NBD socket is a Primary in a reserved restart.
 pub(super) fn is_restarting(socket: &Path) -> bool {
-    let restart = socket.parent().and_then(nbd_server::restart::current);
+    let restart = socket.parent().and_then(repl_cluster::restart::current);
     restart.is_some_and(|restart| restart.reserved)
 }
 

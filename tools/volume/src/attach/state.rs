@@ -3,18 +3,17 @@
 //! The directory also holds the write lease, the holder's files, and nbdfuse's mount point, pid
 //! file and log. A reboot removes both the records and the devices.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use nbd_server::admin::lease::KnownRecord;
-use nbd_server::attached::{
-    FAILED_FILE, FORMER_FILE, HOLDER_FILE, ROOT, SINCE_FILE, device_of, now_ms,
-};
-use nbd_server::bounded;
-use nbd_server::internal::holder::{LOCK_FILE, REPORT_FILE, Report};
 use repl_base::Failure;
 use repl_base::system::paths::{create_private_dirs, entries_in, real};
+use repl_cluster::admin::lease::KnownRecord;
+use repl_cluster::host::bounded;
+use repl_cluster::node::attached::holder::{LOCK_FILE, REPORT_FILE, Report};
+use repl_cluster::node::attached::{
+    FAILED_FILE, FORMER_FILE, HOLDER_FILE, ROOT, SINCE_FILE, device_of, now_ms,
+};
 
 use super::{AttachRequest, Method, nbd_device};
 
@@ -55,7 +54,7 @@ impl Mark {
             Self::Detaching => "detaching",
             Self::Point => "point",
             Self::Agent => "agent",
-            Self::Adopted => nbd_server::attached::ADOPTED_FILE,
+            Self::Adopted => repl_cluster::node::attached::ADOPTED_FILE,
         }
     }
 }
@@ -197,7 +196,7 @@ impl State {
 
     /// Records how the mount helper has mounted the device.
     pub(super) fn record_mount(&self, line: &str) -> Result<(), Failure> {
-        self.write(nbd_server::attached::MOUNT_LINE_FILE, line)
+        self.write(repl_cluster::node::attached::MOUNT_LINE_FILE, line)
     }
 
     /// Returns whether the device has a record, even an incomplete one.

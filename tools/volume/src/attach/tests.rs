@@ -35,7 +35,7 @@ fn the_record_directory_name_encodes_the_device() {
     for name in ["/dev/nbd0", "/dev/a-b", "/dev/a/b", "/dev/a%2db", "/a%25"] {
         let state = State::of(Path::new(name));
         assert_eq!(
-            nbd_server::attached::device_of(state.name()),
+            repl_cluster::node::attached::device_of(state.name()),
             Path::new(name)
         );
     }
@@ -133,7 +133,7 @@ pub(super) fn holder_with(
     provisional: bool,
     problem: &str,
 ) -> std::fs::File {
-    use nbd_server::internal::holder::{Report, write_lock};
+    use repl_cluster::node::attached::holder::{Report, write_lock};
     let file = std::fs::File::create(state.holder_lock()).unwrap();
     nix::fcntl::fcntl(&file, nix::fcntl::FcntlArg::F_OFD_SETLK(&write_lock())).unwrap();
     let report = Report {
@@ -186,7 +186,7 @@ fn each_volume_keeps_the_sector_size_that_it_had_under_drbd() {
     assert_eq!(former_sector_bytes(site.node(), "db"), None);
     let text = r#"{"resource": "r0", "sector_bytes": {"db": 4096, "rec": 512}}"#;
     std::fs::write(
-        nbd_server::internal::migration::record_path(site.node()),
+        repl_cluster::node::migration::record_path(site.node()),
         text,
     )
     .unwrap();

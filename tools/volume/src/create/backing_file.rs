@@ -5,15 +5,15 @@ use std::io::{self, Seek, SeekFrom, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use nbd_server::inspect::{Kind, inspect};
-use nbd_server::internal::host::thin::{self, Storage};
-use nbd_server::lock::{self, ClaimError};
-use nbd_server::mounts;
+use data_path::reactor::thin::{self, Storage};
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, FcntlArg, OFlag, fallocate, fcntl};
 use nix::libc;
 use repl_base::procedure::rollback::Rollback;
 use repl_base::ui::bar;
+use repl_cluster::host::inspect::{Kind, inspect};
+use repl_cluster::host::lock::{self, ClaimError};
+use repl_cluster::node::mounts;
 
 use super::{CreateError, failed, image, make_dir, report_wait, sync_name};
 

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use nbd_server::admin::Code;
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::host::mount_table::Mount;
 use repl_base::nodes::on_disk;
 use repl_base::system::mounts;
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::host::mount_table::Mount;
 
 /// `nodatacow` is no remedy on btrfs, whose trees still multiply the writes.
 const KINDS: [&str; 5] = ["btrfs", "zfs", "bcachefs", "nilfs2", "f2fs"];
@@ -26,7 +26,11 @@ pub fn problems(config: &Config, node: &Node) -> Vec<Problem> {
             .map(|(path, _)| path),
     );
     paths.extend(config.undo_file(node).map(|undo| undo.path));
-    let paths = Vec::from_iter(paths.iter().map(|path| nbd_server::mounts::real(path)));
+    let paths = Vec::from_iter(
+        paths
+            .iter()
+            .map(|path| repl_cluster::node::mounts::real(path)),
+    );
     match mounts::read() {
         Ok(table) => judge(&table, &paths),
         Err(why) => vec![Problem::unchecked("the kinds of the file systems", why)],
@@ -62,7 +66,7 @@ mod tests {
 
     #[test]
     fn each_copy_on_write_file_system_is_named_once_with_its_files() {
-        let table = nbd_server::internal::host::mount_table::parse(
+        let table = repl_cluster::host::mount_table::parse(
             "1 0 0:1 / / rw - btrfs /dev/sda rw,nodatacow\n\
              2 1 0:2 / /dev rw - devtmpfs dev rw\n\
              3 1 8:16 / /good rw - ext4 /dev/sdb rw\n\

@@ -10,9 +10,9 @@ use std::ops::RangeInclusive;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use nbd_server::config::{Config, Node};
-use nbd_server::inspect::{Kind, inspect};
 use repl_base::procedure::rollback::Rollback;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::inspect::{Kind, inspect};
 use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64};
 
 use super::{CreateError, failed};

@@ -1,6 +1,6 @@
 //! Builds the initial metadata and journal label of a node, with the core's encoders.
 
-use nbd_server::config::{Config, Node};
+use repl_cluster::config::{Config, Node};
 use replicator::meta::config::Name;
 use replicator::meta::label::{FormatParams, format_image, format_node, format_witness};
 use replicator::meta::superblock::VolumeRecord;

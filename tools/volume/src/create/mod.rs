@@ -19,13 +19,13 @@ mod tests;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::host::durable;
-use nbd_server::lock::DataDirLock;
-use nbd_server::mounts;
-use nbd_server::stores::{Devices, space};
 use repl_base::nodes::on_disk;
 use repl_base::procedure::rollback::Rollback;
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::host::durable;
+use repl_cluster::host::lock::DataDirLock;
+use repl_cluster::node::mounts;
+use repl_cluster::node::stores::{Devices, space};
 use replicator::meta::superblock::META_BYTES;
 use replicator::store::sums;
 
@@ -295,7 +295,7 @@ fn format_node(
     remove_undo_file(config, node)?;
     if release.is_none() {
         // The record of an adoption would let `drbd revert` give blank disks to DRBD.
-        let _ = std::fs::remove_file(nbd_server::internal::migration::record_path(node));
+        let _ = std::fs::remove_file(repl_cluster::node::migration::record_path(node));
     }
     // The last verification result and the checksum summary describe the old data.
     let _ = std::fs::remove_file(node.verify_file());
@@ -303,13 +303,13 @@ fn format_node(
         let _ = std::fs::remove_file(node.data_dir.join(name));
     }
     // A new cluster has no backup, and a replaced node gets the results from its peers.
-    for file in nbd_server::internal::backup::ResultFile::ALL {
+    for file in repl_cluster::node::backups::ResultFile::ALL {
         let _ = std::fs::remove_file(file.path(node));
     }
     // A new cluster starts without orders, and a replaced node gets them from its peers.
-    let _ = std::fs::remove_file(nbd_server::internal::admin::placement::Orders::path(node));
-    let _ = std::fs::remove_file(nbd_server::internal::admin::offer::record_path(node));
-    let _ = std::fs::remove_file(nbd_server::internal::admin::offer::failure_path(node));
+    let _ = std::fs::remove_file(repl_cluster::admin::placement::Orders::path(node));
+    let _ = std::fs::remove_file(repl_cluster::admin::offer::record_path(node));
+    let _ = std::fs::remove_file(repl_cluster::admin::offer::failure_path(node));
     let mut rollback = Rollback::default();
     for (store, bytes) in &stores {
         if release.is_none() {

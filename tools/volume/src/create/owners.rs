@@ -5,10 +5,10 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::config::{Config, DEFAULT_FILE, Node, NodeRole, Volume};
-use nbd_server::mounts;
-use nbd_server::stores::Devices;
 use repl_base::nodes::on_disk;
+use repl_cluster::config::{Config, DEFAULT_FILE, Node, NodeRole, Volume};
+use repl_cluster::node::mounts;
+use repl_cluster::node::stores::Devices;
 
 use super::CreateError;
 

@@ -5,14 +5,14 @@ mod tests;
 
 use std::path::Path;
 
-use nbd_server::admin::Code;
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::inspect::inspect;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::host::thin::{self, Shortage, ThinVolume};
-use nbd_server::internal::room::Place;
-use nbd_server::stores::space;
+use data_path::reactor::thin::{self, Shortage, ThinVolume};
 use repl_base::nodes::on_disk;
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::host::inspect::inspect;
+use repl_cluster::node::room::Place;
+use repl_cluster::node::stores::space;
 
 use super::{Contents, CreateError};
 

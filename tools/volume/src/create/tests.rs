@@ -6,16 +6,15 @@ use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 
-use nbd_server::config::{Config, Node};
-use nbd_server::lock::DataDirLock;
 use repl_base::nodes::on_disk::Disk;
-use tempfile::TempDir;
-
-use super::report_wait;
-use super::{Contents, CreateError, create};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::lock::DataDirLock;
 use replicator::recover::read_superblock;
 use replicator::store::sums::{BlockSum, STRIPE_BYTES, SumTable, Table};
 use replicator::types::{Seq, VolumeId};
+use tempfile::TempDir;
+
+use super::{Contents, CreateError, create, report_wait};
 
 fn config(dir: &Path, volume: &str) -> Config {
     let dir = dir.display();

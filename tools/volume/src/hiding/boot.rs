@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::host::mount_table::unescape;
 use repl_base::Failure;
 use repl_base::system::mounts;
 use repl_base::system::paths::paths_in;
+use repl_cluster::host::mount_table::unescape;
 
 use super::contents::Contents;
 use super::devices::{Device, Devices};

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use nbd_server::lossy;
 use nix::sys::stat::{major, minor};
 use repl_base::Failure;
 use repl_base::system::paths::{paths_in, real};
 use repl_base::system::programs;
+use repl_cluster::host::lossy;
 
 use super::identity::ZVOL_LINK;
 

@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::{Code, Report, Role, Suspended};
-use nbd_server::config::{Config, Node, Volume};
-use nbd_server::internal::admin::Problem;
 use repl_base::Failure;
 use repl_base::nodes::on_disk;
 use repl_base::system::mounts;
 use repl_base::system::paths::{real, settings_text};
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::{Code, Report, Role, Suspended};
+use repl_cluster::config::{Config, Node, Volume};
 
 use super::boot::{Entry, FSTAB, parse_fstab};
 use super::contents::Contents;

@@ -24,14 +24,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use nbd_server::admin::client::{Client, ClientError, status_of};
-use nbd_server::config::{Config, DEFAULT_FILE, Node, NodeRole, Volume};
-use nbd_server::internal::host::{durable, lock_file};
-use nbd_server::running;
 use repl_base::Failure;
 use repl_base::system::paths::{paths_in, real, text_or_empty};
 use repl_base::system::tree::cannot;
 use repl_base::system::{processes, programs};
+use repl_cluster::admin::client::{Client, ClientError, status_of};
+use repl_cluster::config::{Config, DEFAULT_FILE, Node, NodeRole, Volume};
+use repl_cluster::host::{durable, lock_file};
+use repl_cluster::node::running;
 
 use boot::Needs;
 use devices::Devices;

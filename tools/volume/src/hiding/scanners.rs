@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use nbd_server::internal::admin::Problem;
 use repl_base::Failure;
 use repl_base::system::paths::{paths_in, real, settings_text};
 use repl_base::system::programs::{self, is_in_path};
 use repl_base::system::systemd;
+use repl_cluster::admin::problem::Problem;
 
 use super::contents::{ASSEMBLED, Contents, LVM, RAID};
 use super::rules::LINKS;

@@ -2,22 +2,21 @@
 
 use std::path::PathBuf;
 
-use nbd_server::admin::Code;
-use nbd_server::config::{Config, Node, NodeRole, Volume};
-use nbd_server::internal::admin::Problem;
 use repl_base::Failure;
 use repl_base::nodes::on_disk;
 use repl_base::system::mounts;
 use repl_base::system::paths::real;
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::{Config, Node, NodeRole, Volume};
 
 use super::boot::Needs;
 use super::contents::Contents;
 use super::devices::{self, Device, Devices};
 use super::identity::{self, GIVEN_NAME, Identity};
-use super::links;
 use super::rules::{self, Entry, MARK};
 use super::scanners::Scanners;
-use super::text_of;
+use super::{links, text_of};
 
 /// The file for the admin's names. It sorts before the rules that use them.
 const NAMES_FILE: &str = "/etc/udev/rules.d/62-disk-names.rules";
@@ -232,7 +231,10 @@ impl Store {
         };
         let (path, start) = (
             self.path.display(),
-            format!("systemctl start {}", nbd_server::shell::quoted(unit)),
+            format!(
+                "systemctl start {}",
+                repl_cluster::host::shell::quoted(unit)
+            ),
         );
         let look_again =
             format!("udevadm control --reload && udevadm trigger --settle {path} && {start}");

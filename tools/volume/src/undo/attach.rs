@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use nbd_server::config::{Config, Node};
-use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::ui::output::print;
 use repl_base::ui::when::{Clock, When};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::shell::quoted;
 
 use super::select::select;
 use super::serve::{Server, volume_at};

@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use nbd_server::admin::{AdminError, ExitCode};
-use nbd_server::config::{Config, Node, size};
-use nbd_server::internal::admin::SilenceKind;
-use nbd_server::internal::admin::points::{Entry, Listing, Mark, Offer, Period, entries};
-use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::nodes::queries::ask_each;
 use repl_base::ui::output::{counted, print, readable, to_json};
 use repl_base::ui::when::Clock;
-use replicator::internal::undo::UnixMs;
+use repl_cluster::admin::points::{Entry, Listing, Mark, Offer, Period, entries};
+use repl_cluster::admin::{AdminError, ExitCode, SilenceKind};
+use repl_cluster::config::{Config, Node, size};
+use repl_cluster::host::shell::quoted;
+use replicator::meta::bookmark::UnixMs;
 use serde::Serialize;
 use serde_json::json;
 

@@ -4,12 +4,15 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::PathBuf;
 
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::points::{ConcurrentFiles, Files};
-use nbd_server::internal::rewind::Names;
 use repl_base::Failure;
-use replicator::internal::undo::{Catalogue, Image, NodeFiles, Point, PointError, Tables};
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::node::points::{ConcurrentFiles, Files};
+use repl_cluster::node::rewind::Names;
 use replicator::types::{BLOCK_BYTES_U64, VolumeId};
+use replicator::undo::catalogue::{Catalogue, PointError, Tables};
+use replicator::undo::files::NodeFiles;
+use replicator::undo::image::Image;
+use replicator::undo::point::Point;
 
 /// Returns the node's files and its points, or explains why it has none.
 pub fn open(config: &Config, node: &Node) -> Result<(Files, Catalogue), Failure> {

@@ -3,20 +3,21 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use nbd_server::admin::client::report_of;
-use nbd_server::admin::{AdminError, ExitCode, Report, Role, Suspended};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::Request;
-use nbd_server::internal::mounts::mount_points;
-use nbd_server::internal::rewind::state::RewindState;
-use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::nodes::send::send;
 use repl_base::system::{step, tree};
 use repl_base::ui::help::seconds;
 use repl_base::ui::output::print;
 use repl_base::ui::when::{Clock, When};
-use replicator::internal::undo::{BOOKMARK_LEVEL, Bookmark, Point};
+use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::protocol::Request;
+use repl_cluster::admin::{AdminError, ExitCode, Report, Role, Suspended};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::shell::quoted;
+use repl_cluster::node::attached::space::mount_points;
+use repl_cluster::node::rewind::state::RewindState;
+use replicator::meta::bookmark::{BOOKMARK_LEVEL, Bookmark};
+use replicator::undo::point::Point;
 
 use super::local;
 

@@ -2,9 +2,8 @@
 
 use std::path::Path;
 
-use nbd_server::shell::quoted;
-use repl_base::system::blkid;
-use repl_base::system::mounts;
+use repl_base::system::{blkid, mounts};
+use repl_cluster::host::shell::quoted;
 
 /// Returns the mount options that a point needs. A read-only device cannot replay a journal.
 pub fn options(kind: &str, is_read_only_device: bool) -> Vec<&'static str> {

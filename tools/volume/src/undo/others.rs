@@ -1,10 +1,11 @@
 //! Asks the `repld` of other nodes, or of this one, about their points.
 
-use nbd_server::admin::client::{Client, ClientError};
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::points::{Closest, Offer, READ_TIMEOUT, Wanted};
-use nbd_server::internal::admin::{Request, Response, Silence, SilenceKind};
 use repl_base::nodes::queries::{ask_each, other_hosts};
+use repl_cluster::admin::client::{Client, ClientError};
+use repl_cluster::admin::points::{Closest, Offer, READ_TIMEOUT, Wanted};
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::{Silence, SilenceKind};
+use repl_cluster::config::{Config, Node, NodeRole};
 
 /// Returns the names of the other nodes that answer, and have the point.
 pub fn holders(config: &Config, me: &Node, wanted: &Wanted) -> Vec<String> {

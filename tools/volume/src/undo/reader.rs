@@ -3,12 +3,14 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::client::Client;
-use nbd_server::config::Node;
-use nbd_server::internal::admin::{Request, Response};
-use nbd_server::internal::points::{ConcurrentFiles, Files};
-use replicator::internal::undo::{Image, Point, PointError, Stretch};
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::config::Node;
+use repl_cluster::node::points::{ConcurrentFiles, Files};
 use replicator::types::{BLOCK_BYTES, VolumeId};
+use replicator::undo::catalogue::PointError;
+use replicator::undo::image::{Image, Stretch};
+use replicator::undo::point::Point;
 
 /// How long the repair of one block may take.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(15);

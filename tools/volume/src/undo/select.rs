@@ -3,14 +3,16 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::client::status_of;
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::points::Wanted;
-use nbd_server::startup::superblock;
 use repl_base::Failure;
 use repl_base::nodes::queries::has_current_disks;
 use repl_base::ui::when::{Chosen, Clock, NoPoint, When};
-use replicator::internal::undo::{CLOSE_MS, Catalogue, Point, Tables, UnixMs};
+use repl_cluster::admin::client::status_of;
+use repl_cluster::admin::points::Wanted;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::startup::superblock;
+use replicator::meta::bookmark::UnixMs;
+use replicator::undo::catalogue::{Catalogue, Tables};
+use replicator::undo::point::{CLOSE_MS, Point};
 
 use super::{local, others};
 

@@ -10,12 +10,13 @@ use std::os::unix::net::UnixListener;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::SystemTime;
 
-use nbd_server::config::{Config, Node};
-use nbd_server::nbd::protocol::{STATE_HOLE, STATE_ZERO};
-use nbd_server::nbd::{Export, ExportTable, Extent, Extents, NbdError};
+use data_path::nbd::protocol::{STATE_HOLE, STATE_ZERO};
+use data_path::nbd::{Export, ExportTable, Extent, Extents, NbdError};
 use repl_base::Failure;
-use replicator::internal::undo::{Catalogue, Point};
+use repl_cluster::config::{Config, Node};
 use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64, VolumeId};
+use replicator::undo::catalogue::Catalogue;
+use replicator::undo::point::Point;
 
 use super::local;
 use super::reader::{PointReader, ReadError};

@@ -1,8 +1,8 @@
 //! Chooses the size of an undo file.
 
-use nbd_server::config::VOLUME_BYTES_MAX;
-use nbd_server::internal::config::UNDO_BYTES_MIN;
-use replicator::internal::undo::survivable_bytes;
+use repl_cluster::config::VOLUME_BYTES_MAX;
+use repl_cluster::config::limits::UNDO_BYTES_MIN;
+use replicator::undo::geometry::survivable_bytes;
 
 /// Returns the step in which sizes near `bytes` are proposed.
 fn unit(bytes: u64) -> u64 {

@@ -78,7 +78,7 @@ async fn another_web_server_is_reached_at_its_spare_address() {
     let text = "resource = 'pbx'\n[journal]\nsize = '64MiB'\n\
         [[volume]]\nname = 'db'\nsize = '64MiB'\n[[node]]\nname = 'a'\n\
         address = '127.0.0.3:1'\nspare_addresses = ['127.0.0.2:1']\ndata_dir = '/d'\nrun_dir = '/r'\n";
-    let config = nbd_server::config::Config::parse("/pbx.toml".as_ref(), text).unwrap();
+    let config = repl_cluster::config::Config::parse("/pbx.toml".as_ref(), text).unwrap();
     let mut node = config.nodes[0].clone();
     node.web_listen = Some((Ipv4Addr::UNSPECIFIED, spare.port()).into());
     let addresses = crate::hosts::addresses(&node);

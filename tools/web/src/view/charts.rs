@@ -5,10 +5,10 @@
 //! and needs no common clock.
 
 use maud::{Markup, html};
-use nbd_server::config::size;
-use nbd_server::internal::admin::activity::{MINUTES, Minute, Requests, Tally, per_second};
 use repl_base::ui::status::{latency, number};
 use repl_base::ui::top::millis;
+use repl_cluster::admin::activity::{MINUTES, Minute, Requests, Tally, per_second};
+use repl_cluster::config::size;
 
 use crate::board::NodeInfo;
 

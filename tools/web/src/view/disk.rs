@@ -1,10 +1,10 @@
 //! Renders the disk section: volumes, attached clients, replication, backups and verifications.
 
 use maud::{Markup, html};
-use nbd_server::admin::{Connection, DiskState, PeerStatus, Replication, Status, VerifyStatus};
-use nbd_server::config::size;
-use nbd_server::internal::admin::FileSystem;
 use repl_base::ui::status::backup_line;
+use repl_cluster::admin::file_system::FileSystem;
+use repl_cluster::admin::{Connection, DiskState, PeerStatus, Replication, Status, VerifyStatus};
+use repl_cluster::config::size;
 
 use super::nodes::disk_class;
 use super::text::status_line;

@@ -4,8 +4,8 @@
 use std::time::{Duration, SystemTime};
 
 use maud::{Markup, html};
-use nbd_server::admin::timestamp;
 use repl_base::ui::output::counted;
+use repl_cluster::admin::timestamp;
 
 use super::{name, time};
 use crate::board::{Board, NodeInfo};

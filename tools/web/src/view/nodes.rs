@@ -1,9 +1,8 @@
 //! Renders a card for each node, with its role, its health, any advice, and its host's services.
 
 use maud::{Markup, html};
-use nbd_server::admin::{Connection, DiskState, Health, Report, Role, Status};
-use nbd_server::config::{Node, NodeRole};
-use nbd_server::internal::admin::Cause;
+use repl_cluster::admin::{Cause, Connection, DiskState, Health, Report, Role, Status};
+use repl_cluster::config::{Node, NodeRole};
 
 use super::{Controls, name, primary, report, status};
 use crate::board::{Board, NodeInfo};

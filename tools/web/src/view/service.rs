@@ -2,10 +2,10 @@
 //! and the buttons that move it.
 
 use maud::{Markup, html};
-use nbd_server::admin::service::Phase;
-use nbd_server::config::{Node, NodeRole, Service};
-use nbd_server::internal::config::ServiceConfig;
 use repl_base::ui::status::drill_line;
+use repl_cluster::admin::service::Phase;
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::config::{Node, NodeRole, Service};
 
 use super::text::status_line;
 use super::{Controls, name, primary, reports, status};
@@ -54,7 +54,7 @@ fn state(board: &Board, infos: &[NodeInfo]) -> Markup {
             info.disk
                 .iter()
                 .flatten()
-                .find_map(|report| report.service_state.as_ref()),
+                .find_map(|report| report.service.as_ref()),
         )
     }));
     let active = Vec::from_iter(hosts.iter().filter_map(

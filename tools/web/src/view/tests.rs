@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use nbd_server::admin::{DiskState, Replication, Role};
+use repl_cluster::admin::{DiskState, Replication, Role};
 use repl_testing::{add_volume, assert_contains};
 
 use super::*;
@@ -156,7 +156,7 @@ fn a_split_brain_is_red_and_has_its_commands() {
         let mut status = repl_testing::example_status();
         (status.node, status.primary) = (node.into(), Some(node.into()));
         status.peers[0].name = other.into();
-        status.peers[0].connection = nbd_server::admin::Connection::StandAlone;
+        status.peers[0].connection = repl_cluster::admin::Connection::StandAlone;
         reporting(status)
     };
     let infos = [info("a", "b"), info("b", "a")];
@@ -208,7 +208,7 @@ fn host(facts: Facts) -> NodeInfo {
 /// Returns a host whose history has these lines: seconds before `now`, weight and text.
 fn past(now: SystemTime, lines: &[(u64, Weight, &str)]) -> NodeInfo {
     let line = |&(seconds, weight, text): &(u64, Weight, &str)| {
-        let time = nbd_server::admin::timestamp(now - Duration::from_secs(seconds));
+        let time = repl_cluster::admin::timestamp(now - Duration::from_secs(seconds));
         Line::new(time, weight, text.into())
     };
     host(Facts {
@@ -368,7 +368,7 @@ fn a_verification_shows_the_progress_of_its_runner_and_damage_before_an_older_su
     let info = |node, percent: Option<f64>, left_blocks| {
         answer(node, Role::Secondary, |s| {
             let (by, left_bytes) = ("pbx-b".into(), percent.and(Some(1024)));
-            s.verify.running = Some(nbd_server::admin::VerifyRun {
+            s.verify.running = Some(repl_cluster::admin::VerifyRun {
                 by,
                 counts: None,
                 left_bytes,
@@ -465,7 +465,7 @@ fn an_outage_hides_its_steps_but_no_problem_that_outlasts_it() {
         (30, Weight::Note, "before", None, None),
     ];
     let history = lines.map(|(seconds, weight, text, outage_ms, lasted_ms)| Line {
-        time: nbd_server::admin::timestamp(now - Duration::from_secs(seconds)),
+        time: repl_cluster::admin::timestamp(now - Duration::from_secs(seconds)),
         weight,
         text: text.into(),
         outage_ms,
@@ -520,7 +520,7 @@ fn a_declared_service_is_listed_and_only_a_user_on_a_data_node_may_move_it() {
         + "role = 'witness'"
         + "\n[service]\naddress = '192.0.2.10/24'\nmount = { db = '/srv/<b>' }\n\
            units = ['asterisk']\nprobe = 'command:/bin/ask secret'\n";
-    let config = nbd_server::config::Config::parse(&site.config.file, &text).unwrap();
+    let config = repl_cluster::config::Config::parse(&site.config.file, &text).unwrap();
     let nodes = [
         ("pbx-a", Role::Primary),
         ("pbx-b", Role::Secondary),

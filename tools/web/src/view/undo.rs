@@ -3,10 +3,10 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use maud::{Markup, html};
-use nbd_server::admin::timestamp;
-use nbd_server::config::{Config, NodeRole, size};
-use nbd_server::internal::admin::points::{Listing, Mark, Offer, Period};
-use nbd_server::internal::admin::undo::UndoState;
+use repl_cluster::admin::points::{Listing, Mark, Offer, Period};
+use repl_cluster::admin::timestamp;
+use repl_cluster::admin::undo::UndoState;
+use repl_cluster::config::{Config, NodeRole, size};
 use repl_volume::undo::list::{Row, attach_command, marks, omissions};
 
 use super::name;

@@ -2,9 +2,8 @@
 //! another failure, and the events of the last day.
 
 use maud::{Markup, html};
-use nbd_server::admin::Health;
-use nbd_server::internal::admin::{Cause, Judgement};
 use repl_base::ui::advice::shown_command;
+use repl_cluster::admin::{Cause, Health, Judgement};
 
 use super::history::news;
 use super::text::{self, capitalised, name};
@@ -75,8 +74,8 @@ fn sentence(text: &str, board: &Board) -> String {
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::admin::Report;
-    use nbd_server::internal::admin::Advice;
+    use repl_cluster::admin::Advice;
+    use repl_cluster::admin::Report;
 
     use super::*;
 

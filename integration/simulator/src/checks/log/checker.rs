@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use replicator::internal::undo::{Bookmark, bookmark_of};
+use replicator::journal::batch::labels::bookmark_of;
 use replicator::journal::batch::{self, Kind};
+use replicator::meta::bookmark::Bookmark;
 use replicator::meta::config::{ClusterConfig, Standing};
 use replicator::meta::volumes::Volumes;
 use replicator::meta::write_leases::WriteLeases;

@@ -1,6 +1,6 @@
 //! The queries with which points are compared with the committed log.
 
-use replicator::internal::undo::Bookmark;
+use replicator::meta::bookmark::Bookmark;
 use replicator::types::RecordId;
 
 use super::checker::LogChecker;

@@ -2,9 +2,14 @@
 
 use std::ops::Range;
 
-use replicator::internal::undo::*;
 use replicator::journal::batch::block_crc;
 use replicator::types::*;
+use replicator::undo::catalogue::{Catalogue, PointError};
+use replicator::undo::chunk::SHARING_LEVEL;
+use replicator::undo::files::NodeFiles;
+use replicator::undo::geometry::RingId;
+use replicator::undo::image::Image;
+use replicator::undo::point::Point;
 
 use crate::checks::log::LogChecker;
 use crate::model::block::Block;

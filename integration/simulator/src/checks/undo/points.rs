@@ -4,9 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use replicator::internal::undo::*;
+use replicator::meta::bookmark::UnixMs;
 use replicator::meta::superblock::Superblock;
 use replicator::types::*;
+use replicator::undo::catalogue::{Catalogue, PointError, Tables};
+use replicator::undo::driver::*;
+use replicator::undo::geometry::RingId;
+use replicator::undo::point::Point;
 
 use crate::checks::log::LogChecker;
 use crate::model::disks::{Files, STORES};

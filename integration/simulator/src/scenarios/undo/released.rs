@@ -7,12 +7,16 @@
 use std::collections::BTreeMap;
 use std::process::Command;
 
-use replicator::internal::Event;
-use replicator::internal::undo::*;
+use replicator::event::Event;
 use replicator::io::{AdminCommand, ClientOp, Input, Output, WriteData};
 use replicator::memory::Buffer;
+use replicator::meta::bookmark::UnixMs;
 use replicator::recover::recover;
 use replicator::types::*;
+use replicator::undo::catalogue::Catalogue;
+use replicator::undo::driver::*;
+use replicator::undo::geometry::RingId;
+use replicator::undo::image::Image;
 use replicator::{Replica, ReplicaConfig};
 
 use crate::checks::undo::check_format;

@@ -1,6 +1,6 @@
 //! The parts of `repld` outside the core: its restarts, and the state that it relays.
 
-use replicator::internal::Stall;
+use replicator::event::Stall;
 use replicator::io::AdminCommand;
 use replicator::types::Epoch;
 use replicator::view::Role;

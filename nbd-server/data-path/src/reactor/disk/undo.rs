@@ -1,7 +1,7 @@
 //! Executes the core's operations on the undo file. The core itself handles a failed or hung undo
 //! file, so these operations never count as trouble with the node's disks.
 
-use replicator::internal::undo::UndoOp;
+use replicator::undo::driver::UndoOp;
 
 use super::*;
 

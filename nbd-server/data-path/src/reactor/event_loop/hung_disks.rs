@@ -1,7 +1,7 @@
 //! Reports hung local disks to the core. It informs the peers, and demotes a Primary if another
 //! node can serve.
 
-use replicator::internal::{Event, Stall};
+use replicator::event::{Event, Stall};
 use replicator::io::Input;
 
 use super::{Core, Runner, Server};

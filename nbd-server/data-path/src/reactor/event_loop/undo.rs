@@ -1,6 +1,6 @@
 //! Connects the core to the undo file that the config names.
 
-use replicator::internal::undo::{UndoChange, UndoFault, UndoTimes, UndoView};
+use replicator::undo::driver::{UndoChange, UndoFault, UndoTimes, UndoView};
 
 use super::*;
 use crate::channel::UndoParams;

@@ -221,7 +221,6 @@ impl<C: Core> Server<C> {
                         self.supersede(work.asked.client);
                     }
                 }
-                _ => {}
             }
         }
     }

@@ -4,9 +4,9 @@ use std::io::IsTerminal;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::Duration;
 
-use nbd_server::admin::client::Client;
-use nbd_server::admin::{Connection, Status};
-use nbd_server::config::Node;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::{Connection, Status};
+use repl_cluster::config::Node;
 
 use crate::nodes::queries::report_within;
 

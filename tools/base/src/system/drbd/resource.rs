@@ -3,8 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use nbd_server::config::{Config, Node};
-use nbd_server::inspect::inspect;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::inspect::inspect;
 use roxmltree::Node as Element;
 
 use crate::Failure;
@@ -170,7 +170,7 @@ impl Resource {
     /// because DRBD starts and stops a resource as a whole.
     pub fn pair(&self, config: &Config, node: &Node) -> Result<Vec<(String, Disk)>, Failure> {
         let disks = &self.host(node)?.disks;
-        let pair = |volume: &nbd_server::config::Volume| {
+        let pair = |volume: &repl_cluster::config::Volume| {
             let store = inspect(&node.store_path(volume)).ok()?;
             let is_store = |disk: &&Disk| inspect(&disk.path).is_ok_and(|d| d.is_same(&store));
             Some((volume.name.clone(), disks.iter().find(is_store)?.clone()))

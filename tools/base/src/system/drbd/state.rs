@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use nbd_server::config::BLOCK_BYTES;
+use repl_cluster::config::BLOCK_BYTES;
 
 use crate::Failure;
 use crate::system::drbd::Resource;

@@ -1,6 +1,6 @@
 //! Tests that the progress bar takes the right node's numbers from a status.
 
-use nbd_server::admin::Status;
+use repl_cluster::admin::Status;
 
 use super::progress;
 

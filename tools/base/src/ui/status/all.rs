@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use nbd_server::admin::{Connection, DiskState, PeerStatus, Replication, Report, Role};
-use nbd_server::config::size;
-use nbd_server::internal::admin::{Cause, Judgement, primary_among};
+use repl_cluster::admin::primary::primary_among;
+use repl_cluster::admin::{
+    Cause, Connection, DiskState, Judgement, PeerStatus, Replication, Report, Role,
+};
+use repl_cluster::config::size;
 
 use super::{
     Cell, Colour, aligned, bytes, cell, disk, headings, health, integrity, paragraphs, plain,
@@ -305,7 +307,7 @@ mod tests {
         let [mut report, _] = reports();
         report.status.notice = "note".into();
         assert_eq!(remarks(&report, &[]), ["pbx-c can not be reached", "note"]);
-        report.diagnosis = Some(nbd_server::internal::admin::Diagnosis::default());
+        report.diagnosis = Some(repl_cluster::admin::Diagnosis::default());
         assert_eq!(remarks(&report, &[]), ["note"]);
     }
 }

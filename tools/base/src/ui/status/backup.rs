@@ -1,6 +1,6 @@
 //! Formats the age of the last good backup.
 
-use nbd_server::admin::Report;
+use repl_cluster::admin::Report;
 
 /// Returns the line about the newest good backup in these reports. It is empty without `[backup]`.
 pub fn line<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String {

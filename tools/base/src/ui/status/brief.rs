@@ -1,11 +1,11 @@
 //! Formats the status for a terminal: the verdict, the faults with their steps, and a few facts.
 //! A table appears only if something in it is wrong.
 
-use nbd_server::admin::{Code, DiskState, Health, Report, Role};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::paths::PathState;
-use nbd_server::internal::admin::undo::UndoState;
-use nbd_server::internal::admin::{FileSystem, Judgement};
+use repl_cluster::admin::file_system::FileSystem;
+use repl_cluster::admin::paths::PathState;
+use repl_cluster::admin::undo::UndoState;
+use repl_cluster::admin::{Code, DiskState, Health, Judgement, Report, Role};
+use repl_cluster::config::{Config, Node};
 
 use super::all::{self, Asked};
 use super::{

@@ -1,7 +1,7 @@
 //! Formats the use of the mounted volumes.
 
-use nbd_server::admin::Report;
-use nbd_server::internal::admin::FileSystem;
+use repl_cluster::admin::Report;
+use repl_cluster::admin::file_system::FileSystem;
 
 use super::{Cell, Colour, aligned, bytes, cell, headings, plain};
 

@@ -1,7 +1,7 @@
 //! Formats the paths between nodes that have several addresses.
 
-use nbd_server::admin::Report;
-use nbd_server::internal::admin::paths::PathStatus;
+use repl_cluster::admin::Report;
+use repl_cluster::admin::paths::PathStatus;
 
 use super::{Colour, aligned, cell, headings, plain};
 use crate::ui::output::readable;

@@ -2,15 +2,15 @@
 
 use std::time::UNIX_EPOCH;
 
-use nbd_server::admin::Report;
-use nbd_server::admin::service::Phase;
+use repl_cluster::admin::Report;
+use repl_cluster::admin::service::Phase;
 
 use super::backup::age;
 
 /// Returns a line for each host that has counted its calls.
 pub(super) fn calls<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String {
     let line = |r: &Report| {
-        let service = r.service_state.as_ref()?;
+        let service = r.service.as_ref()?;
         Some(format!(
             "  {} on {}{}\n",
             crate::ui::output::calls(service.calls?),
@@ -25,7 +25,7 @@ pub(super) fn calls<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String
 pub fn drill<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String {
     let all = reports
         .into_iter()
-        .filter_map(|r| r.service_state.as_ref()?.drills);
+        .filter_map(|r| r.service.as_ref()?.drills);
     let Some(drills) = all.max_by_key(|own| own.passed_at.max(own.failed_at)) else {
         return String::new();
     };
@@ -43,7 +43,7 @@ pub fn drill<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String {
 
 /// Returns one line for all hosts. It is empty unless one of them has a record.
 pub(super) fn line<'a>(reports: impl Iterator<Item = &'a Report>) -> String {
-    let hosts = Vec::from_iter(reports.filter_map(|r| Some((&r.node, r.service_state.as_ref()?))));
+    let hosts = Vec::from_iter(reports.filter_map(|r| Some((&r.node, r.service.as_ref()?))));
     if hosts
         .iter()
         .all(|(_, service)| service.last_served_at.is_none())

@@ -1,9 +1,8 @@
 //! Tests of the text that `replctl status` prints.
 
-use nbd_server::admin::*;
-use nbd_server::internal::admin::{Advice, Diagnosis, Judgement, Silence};
-
-use nbd_server::config::{Config, DEFAULT_FILE};
+use repl_cluster::admin::*;
+use repl_cluster::admin::{Advice, Diagnosis, Judgement, Silence};
+use repl_cluster::config::{Config, DEFAULT_FILE};
 use repl_testing::{assert_contains, example_status as example};
 
 use super::{Asked, all, bytes};

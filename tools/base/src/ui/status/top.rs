@@ -1,6 +1,6 @@
 //! Formats the output of `replctl top`.
 
-use nbd_server::internal::admin::Judgement;
+use repl_cluster::admin::Judgement;
 
 use super::{Cell, aligned, bytes, headings, plain};
 use crate::ui::top::{Part, Rate, Top};

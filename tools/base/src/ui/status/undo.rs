@@ -1,7 +1,7 @@
 //! Formats the state of the undo files.
 
-use nbd_server::admin::Report;
-use nbd_server::internal::admin::undo::{UndoState, keep_text};
+use repl_cluster::admin::Report;
+use repl_cluster::admin::undo::{UndoState, keep_text};
 
 use super::{Colour, aligned, bytes, cell, headings, plain};
 use crate::ui::when::Clock;

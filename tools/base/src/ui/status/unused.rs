@@ -1,8 +1,8 @@
 //! Formats the status of a disk that nothing uses, with the choices that this host has.
 
-use nbd_server::admin::Code;
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::{Advice, Judgement, Unused};
+use repl_cluster::admin::verdict::Unused;
+use repl_cluster::admin::{Advice, Code, Judgement};
+use repl_cluster::config::{Config, Node, NodeRole};
 
 use super::paragraphs;
 

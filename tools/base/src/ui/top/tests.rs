@@ -1,5 +1,5 @@
-use nbd_server::admin::{Connection, Membership, Role};
-use nbd_server::config::Ack;
+use repl_cluster::admin::{Connection, Membership, Role};
+use repl_cluster::config::Ack;
 
 use super::*;
 
@@ -108,7 +108,7 @@ fn a_rate_covers_only_its_interval() {
 
 #[test]
 fn only_a_long_pending_batch_overrides_the_mean() {
-    use nbd_server::internal::admin::activity::Acknowledgements;
+    use repl_cluster::admin::activity::Acknowledgements;
     for (pending_ms, expected_ms) in [(150, 60.0), (900, 900.0)] {
         let peer = Acknowledgements {
             done: took(60),

@@ -10,7 +10,7 @@ struct Walk(Site, &'static str);
 impl Walk {
     fn new(hosts: &'static str) -> Self {
         let mut site = Site::new(hosts);
-        site.config.file = nbd_server::config::DEFAULT_FILE.into();
+        site.config.file = repl_cluster::config::DEFAULT_FILE.into();
         Self(site, hosts)
     }
 

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::{Finding, Severity};
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::host::path_watch::PathWatch;
 use repl_base::system::mutex::lock;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::{Finding, Severity};
+use repl_cluster::host::path_watch::PathWatch;
 use repl_service::files::carry::{self, Pass};
 use repl_service::files::class::Site;
 use repl_service::files::edits::{self, Edit, Outline};

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use nbd_server::admin::{Code, Finding, Severity};
-use nbd_server::internal::admin::files::{FilesReport, Stamp};
-use nbd_server::internal::config::ServiceConfig;
-use nbd_server::internal::host::path_watch::PathWatch;
 use repl_base::system::mutex::lock;
+use repl_cluster::admin::files::{FilesReport, Stamp};
+use repl_cluster::admin::{Code, Finding, Severity};
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::host::path_watch::PathWatch;
 use repl_service::files::class::Site;
 use repl_service::files::edits;
 use repl_service::files::footprint::{Examiner, Footprint};

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex};
 use std::thread::Thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use nbd_server::admin::service::{Phase, ServiceReport};
-use nbd_server::admin::{Code, Finding, Severity};
-use nbd_server::internal::admin::offer::{OfferReport, Task};
-use nbd_server::internal::admin::placement::Route;
-use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::mutex::lock;
+use repl_cluster::admin::offer::{OfferReport, Task};
+use repl_cluster::admin::placement::Route;
+use repl_cluster::admin::service::{Phase, ServiceReport};
+use repl_cluster::admin::{Code, Finding, Severity};
+use repl_cluster::config::service::ServiceConfig;
 
 /// The parts of a host's report that concern the offer.
 #[derive(Clone, Default, PartialEq, Eq)]

@@ -6,7 +6,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use nbd_server::internal::admin::offer::{Certificate, Closing, Port, Transport};
+use repl_cluster::admin::offer::{Port, Transport};
+use repl_cluster::tls::served::{Certificate, Closing};
 use repl_service::offer::findings::is_overdue;
 use repl_service::offer::{Answers, Item, Look, State};
 use repl_service::ports::Sockets;
@@ -138,7 +139,7 @@ mod tests {
     fn a_certificate_is_read_and_read_again_before_a_warning() {
         let site = repl_testing::Site::new("a");
         let config =
-            nbd_server::tls::page::server(&site.config, site.node(), &["pbx"], &[]).unwrap();
+            repl_cluster::tls::page::server(&site.config, site.node(), &["pbx"], &[]).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let at = listener.local_addr().unwrap();
         let server = std::thread::spawn(move || {

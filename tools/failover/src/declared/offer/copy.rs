@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 
-use nbd_server::bounded;
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::Request;
-use nbd_server::internal::admin::offer::record_path;
-use nbd_server::internal::host::durable;
+use repl_cluster::admin::offer::record_path;
+use repl_cluster::admin::protocol::Request;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::{bounded, durable};
 use repl_service::files::summary::{fetch_text, write_private};
 use repl_service::offer::Record;
 

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use nbd_server::config::Node;
-use nbd_server::internal::admin::offer::failure_path;
-use nbd_server::internal::host::durable;
+use repl_cluster::admin::offer::failure_path;
+use repl_cluster::config::Node;
+use repl_cluster::host::durable;
 use repl_service::say;
 
 pub(super) struct FailureMark {

@@ -10,10 +10,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::admin::offer::{Knocks, Port, Transport};
 use nix::libc::{
     self, BPF_B, BPF_H, BPF_IMM, BPF_IND, BPF_JEQ, BPF_JMP, BPF_LD, BPF_LDX, BPF_MSH, BPF_RET,
 };
+use repl_cluster::admin::offer::{Knocks, Port, Transport};
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
 use super::board::Link;

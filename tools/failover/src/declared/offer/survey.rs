@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::Finding;
-use nbd_server::config::Node;
-use nbd_server::internal::admin::offer::{Outcome, Port};
-use nbd_server::internal::config::{Probe, ServiceConfig};
 use repl_base::system::processes;
+use repl_cluster::admin::Finding;
+use repl_cluster::admin::offer::{Outcome, Port};
+use repl_cluster::config::Node;
+use repl_cluster::config::service::{Probe, ServiceConfig};
 use repl_service::offer::compare::{Comparison, ENTRIES_MAX, PATIENCE};
 use repl_service::offer::{Answers, Item, Look, Record, State, findings, tcp, udp};
 use repl_service::ports::{Sockets, bears_knock};

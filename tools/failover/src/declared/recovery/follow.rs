@@ -5,10 +5,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use nbd_server::admin::service::{CallShare, Outage, Remedy, ReturnedCalls};
-use nbd_server::bounded;
 use repl_base::system::mutex::lock;
 use repl_base::system::{paths, step};
+use repl_cluster::admin::service::{CallShare, Outage, Remedy, ReturnedCalls};
+use repl_cluster::host::bounded;
 use repl_service::protocols::freeswitch::console::Console;
 use repl_service::protocols::freeswitch::returns::{Action, Attempt, RESULT_WAIT};
 use repl_service::{Clock, say};

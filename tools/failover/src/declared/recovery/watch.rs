@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant, SystemTime};
 
-use nbd_server::admin::service::CallShare;
-use nbd_server::internal::admin::impairment;
 use repl_base::system::{programs, step};
+use repl_cluster::admin::impairment;
+use repl_cluster::admin::service::CallShare;
 use repl_service::protocols::CallConsole;
 use repl_service::protocols::freeswitch::console::{Console, Legs};
 use repl_service::protocols::freeswitch::settings;

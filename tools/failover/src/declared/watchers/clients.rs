@@ -5,15 +5,15 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::Code;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::mounts;
 use repl_base::system::systemd::Property::{
-    ActiveState, Environment, EnvironmentFiles, ExecStart, FragmentPath, Id, Requires, Requisite,
-    TriggeredBy, UnitFileState, Wants,
+    self, ActiveState, Environment, EnvironmentFiles, ExecStart, FragmentPath, Id, Requires,
+    Requisite, TriggeredBy, UnitFileState, Wants,
 };
-use repl_base::system::systemd::{self, Properties, Property};
+use repl_base::system::systemd::{self, Properties};
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::service::ServiceConfig;
 use repl_service::files::class::is_below;
 use repl_service::files::footprint::named;
 use repl_service::processes::whole_host;

@@ -6,12 +6,12 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::ServiceConfig;
-use nbd_server::shell::quoted;
 use nix::sys::stat::makedev;
 use repl_base::system::paths::{paths_in, settings_text};
 use repl_base::system::processes;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::host::shell::quoted;
 use repl_service::processes::whole_host;
 use repl_service::view;
 
@@ -173,7 +173,7 @@ pub(super) fn cron_jobs(service: &ServiceConfig) -> Option<Problem> {
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::internal::config::VolumeMount;
+    use repl_cluster::config::service::VolumeMount;
 
     use super::*;
 

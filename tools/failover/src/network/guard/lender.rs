@@ -9,11 +9,12 @@
 //! raised until it is done.
 
 use std::io;
-use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
+use std::sync::atomic::AtomicI32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
-use nbd_server::internal::host::priority::{self, Loan};
+use data_path::reactor::priority::{self, Loan};
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 use nix::sys::utsname::uname;
 use nix::unistd::Pid;

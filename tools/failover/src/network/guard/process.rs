@@ -3,8 +3,6 @@
 //! It acts when its deadline passes, and when `repld` gives up the Primary's role before that. If
 //! silencing fails, it kills the units. It never opens the filter or adds an address.
 
-use std::fs;
-use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixDatagram;
@@ -12,17 +10,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use std::{fs, io};
 
-use nbd_server::admin::Role;
-use nbd_server::admin::client::Client;
-use nbd_server::bounded;
-use nbd_server::internal::admin::{Request, Response};
-use nbd_server::internal::host::priority;
-use nbd_server::restart;
+use data_path::reactor::priority;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::stat::{Mode, umask};
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 use repl_base::system::{processes, signals};
+use repl_cluster::admin::Role;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::host::bounded;
+use repl_cluster::restart;
 use repl_service::filter::{self, Filter};
 use repl_service::{Clock, say};
 use rustix::process::{Pid, PidfdFlags, Signal, getpid, pidfd_open, pidfd_send_signal};

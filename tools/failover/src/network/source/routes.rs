@@ -3,7 +3,6 @@
 use std::io;
 use std::net::IpAddr;
 
-use nbd_server::internal::config::VirtualAddress;
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::RouteNetlinkMessage::{DelRoute, DelRule, GetRoute, NewRoute, NewRule};
@@ -13,6 +12,7 @@ use netlink_packet_route::route::{
 };
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use repl_base::system::netlink;
+use repl_cluster::config::service::VirtualAddress;
 
 /// The last place before the main table's rule, so that the host's own rules stay in force.
 const RULE_PRIORITY: u32 = 32765;

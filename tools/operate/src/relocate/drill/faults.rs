@@ -1,8 +1,8 @@
 //! Tells the faults that a drill's move has revealed from those that were known before it.
 
-use nbd_server::admin::Code;
-use nbd_server::config::Config;
-use nbd_server::internal::admin::Problem;
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::Config;
 
 use crate::relocate::nodes::Answers;
 

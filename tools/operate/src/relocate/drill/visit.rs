@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use nbd_server::admin::service::{Outage, Remedy, ServiceReport};
-use nbd_server::internal::admin::offer::Work;
 use repl_base::Failure;
 use repl_base::system::programs::{wait_until, within};
 use repl_base::ui::output::say;
+use repl_cluster::admin::offer::Work;
+use repl_cluster::admin::service::{Outage, Remedy, ServiceReport};
 
 use super::faults::{self, Known};
 use crate::relocate::nodes::{NodeAnswer, Nodes};

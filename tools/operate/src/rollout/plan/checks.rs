@@ -1,11 +1,11 @@
 //! The reasons to refuse a config.
 
-use nbd_server::config::Config;
-use nbd_server::internal::admin::adjusted::Meaning;
-use nbd_server::internal::admin::paths::{PathState, PathStatus};
-use nbd_server::internal::config::Digest;
-use nbd_server::internal::protection::spares_of;
-use nbd_server::tls::identity::replctl;
+use repl_cluster::admin::adjusted::Meaning;
+use repl_cluster::admin::paths::{PathState, PathStatus};
+use repl_cluster::config::Config;
+use repl_cluster::config::history::Digest;
+use repl_cluster::node::protection::spares_of;
+use repl_cluster::tls::identity::replctl;
 use repl_service::required_settings::{
     FILE_KEYS, NETWORK_KEYS, RECOVERY_KEYS, SPARE_KEYS, keys_obstacle_at,
 };

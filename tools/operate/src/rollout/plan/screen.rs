@@ -1,7 +1,7 @@
 //! The texts of a plan: the changes, their risks, and the files that stay behind.
 
-use nbd_server::internal::admin::adjusted::{Line, Meaning};
 use repl_base::procedure::{Consent, Plan};
+use repl_cluster::admin::adjusted::{Line, Meaning};
 use repl_service::files::carry::proposal::{self, Proposal, RISK};
 use repl_service::files::class::is_below;
 use repl_service::manifest;

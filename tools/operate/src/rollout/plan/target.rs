@@ -1,7 +1,7 @@
 //! Derives the files that all hosts get, and finds the edits that those would replace.
 
-use nbd_server::config::NodeRole;
-use nbd_server::internal::config::{Digest, History};
+use repl_cluster::config::NodeRole;
+use repl_cluster::config::history::{Digest, History};
 
 use crate::rollout::facts::{Facts, Host};
 use crate::rollout::{Request, edits};

@@ -1,11 +1,11 @@
 //! Finds the new hosts and the new directories, which need more than `adjust`.
 
-use nbd_server::config::NodeRole;
-use nbd_server::internal::admin::adjusted::Meaning;
-use nbd_server::shell::quoted;
-use nbd_server::tls::identity::replctl;
 use repl_base::nodes::queries::other_hosts;
 use repl_base::system::systemd;
+use repl_cluster::admin::adjusted::Meaning;
+use repl_cluster::config::NodeRole;
+use repl_cluster::host::shell::quoted;
+use repl_cluster::tls::identity::replctl;
 
 use super::{Planner, Refusal, Work};
 use crate::outdated::has_new_data;

@@ -1,7 +1,7 @@
 mod hosts;
 
-use nbd_server::internal::admin::paths::{PathState, PathStatus};
 use repl_base::procedure::Consent;
+use repl_cluster::admin::paths::{PathState, PathStatus};
 use repl_service::files::lists::List;
 use repl_testing::assert_contains;
 use repl_testing::model::{complete, interrupt_everywhere};

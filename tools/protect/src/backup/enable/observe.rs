@@ -4,13 +4,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::backup::Method;
-use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::procedure::check_interrupt;
 use repl_base::system::tree::cannot;
 use repl_base::system::{programs, systemd};
+use repl_cluster::config::backup::Method;
+use repl_cluster::config::{Config, Node};
+use repl_cluster::tls::identity::replctl;
 use repl_operate::unapplied::Unapplied;
 use repl_service::backups::choice::Reader;
 use repl_service::backups::description::Description;

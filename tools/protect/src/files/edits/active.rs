@@ -2,11 +2,11 @@
 
 use std::io::{self, Read};
 
-use nbd_server::config::Config;
 use repl_base::Failure;
 use repl_base::nodes::ssh::Login;
 use repl_base::procedure::Lock;
 use repl_base::system::step;
+use repl_cluster::config::Config;
 use repl_failover::is_set_up;
 use repl_operate::released;
 use repl_service::files::class::Site;

@@ -11,9 +11,8 @@ mod revert;
 mod tests;
 mod way_back;
 
-use nbd_server::internal::protection::Step as Stage;
-use repl_base::Failure;
-use repl_base::procedure;
+use repl_base::{Failure, procedure};
+use repl_cluster::admin::inventory::Step as Stage;
 
 use super::args::Keep;
 use super::facts::{Facts, Order, Peer, Progress, Service};

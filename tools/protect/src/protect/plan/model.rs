@@ -1,9 +1,9 @@
 //! A model of two data hosts. The command runs on the first, and a service writes after every step.
 
-use nbd_server::internal::config::VolumeMount;
-use nbd_server::internal::protection::Step as Stage;
 use repl_base::Failure;
 use repl_base::procedure::Procedure;
+use repl_cluster::admin::inventory::Step as Stage;
+use repl_cluster::config::service::VolumeMount;
 use repl_testing::model::{self, Accident, Model, interrupt_everywhere};
 
 use super::{Plan, Request};

@@ -3,13 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nbd_server::admin::client::{report_of, status_of};
-use nbd_server::admin::service::Phase;
-use nbd_server::admin::{Membership, PeerStatus};
-use nbd_server::internal::admin::Request;
-use nbd_server::internal::admin::placement::Switch;
-use nbd_server::internal::host::durable;
-use nbd_server::internal::protection::Step as Stage;
 use repl_base::Failure;
 use repl_base::nodes::send::send;
 use repl_base::procedure::check_interrupt;
@@ -18,6 +11,13 @@ use repl_base::system::systemd::{self, SYSTEMCTL};
 use repl_base::system::tree::cannot;
 use repl_base::system::watched::Watched;
 use repl_base::ui::when::Clock;
+use repl_cluster::admin::client::{report_of, status_of};
+use repl_cluster::admin::inventory::Step as Stage;
+use repl_cluster::admin::placement::Switch;
+use repl_cluster::admin::protocol::Request;
+use repl_cluster::admin::service::Phase;
+use repl_cluster::admin::{Membership, PeerStatus};
+use repl_cluster::host::durable;
 use repl_operate::relocate::orders::{self, StopStart};
 use repl_service::hosts::Others;
 use repl_volume::undo::mark;

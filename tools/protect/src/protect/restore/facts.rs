@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::service::Phase;
-use nbd_server::internal::admin::placement::Orders;
-use nbd_server::internal::protection::Step as Stage;
+use repl_cluster::admin::inventory::Step as Stage;
+use repl_cluster::admin::placement::Orders;
+use repl_cluster::admin::service::Phase;
 use repl_service::backups::description::Volume;
 use serde::{Deserialize, Serialize};
 

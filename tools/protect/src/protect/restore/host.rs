@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use nbd_server::internal::config::full_unit_name;
-use nbd_server::internal::protection::{Kind, Query, id_of, traits_of};
-use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::system::tree::TreeStats;
+use repl_cluster::admin::inventory::{Kind, Query};
+use repl_cluster::config::service::full_unit_name;
+use repl_cluster::host::shell::quoted;
+use repl_cluster::node::protection::{id_of, traits_of};
 use repl_service::backups::description::{Description, Setting};
 use repl_service::hosts::noun;
 

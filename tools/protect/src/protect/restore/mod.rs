@@ -26,13 +26,13 @@ mod volumes;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::client::status_of;
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::backup::Method;
-use nbd_server::internal::protection::lock_path;
 use repl_base::Failure;
 use repl_base::procedure::{self, Confirm, Consent, Procedure, Process, Rescue, refused};
 use repl_base::system::tree::cannot;
+use repl_cluster::admin::client::status_of;
+use repl_cluster::config::backup::Method;
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::node::protection::lock_path;
 use repl_service::backups::choice::{Reader, Refusal};
 use repl_service::backups::restic::default_file;
 use repl_service::backups::snapshot::Origin;

@@ -4,22 +4,23 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::client::report_of;
-use nbd_server::internal::admin::placement::Orders;
-use nbd_server::pacemaker;
-use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::nodes::queries;
 use repl_base::nodes::room::{Data, Survey};
 use repl_base::system::paths::below;
 use repl_base::system::{programs, systemd};
 use repl_base::ui::when::Clock;
+use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::placement::Orders;
+use repl_cluster::node::pacemaker;
+use repl_cluster::tls::identity::replctl;
 use repl_service::backups::choice::Reader;
 use repl_service::backups::snapshot::Origin;
 use repl_service::hosts::Others;
 use repl_volume::attach;
 use repl_volume::undo::local;
-use replicator::internal::undo::{BOOKMARK_LEVEL, survivable_bytes};
+use replicator::meta::bookmark::BOOKMARK_LEVEL;
+use replicator::undo::geometry::survivable_bytes;
 use toml::Value;
 
 use super::facts::{Backup, Facts, Mark, Mounted, OtherHost, OwnVolume, Setup, User};

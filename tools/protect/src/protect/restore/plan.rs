@@ -6,8 +6,8 @@ mod exits;
 pub(super) mod settings;
 mod texts;
 
-use nbd_server::internal::protection::Step as Stage;
 use repl_base::Failure;
+use repl_cluster::admin::inventory::Step as Stage;
 
 use super::args::Request;
 use super::facts::{Backup, Facts, Setup, User, aside};

@@ -5,12 +5,11 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use nbd_server::bounded;
-use nbd_server::internal::host::durable;
 use repl_base::Failure;
 use repl_base::procedure::{Plan, Procedure};
 use repl_base::system::anchor::{Anchor, Entry};
 use repl_base::system::tree::cannot;
+use repl_cluster::host::{bounded, durable};
 use repl_service::backups::description::{Description, Setting};
 
 use super::facts::{Settings, aside};

@@ -3,12 +3,12 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use nbd_server::bounded;
-use nbd_server::config::Config;
-use nbd_server::internal::config::{ServiceConfig, VirtualAddress};
 use repl_base::Failure;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::tree::{self, cannot};
+use repl_cluster::config::Config;
+use repl_cluster::config::service::{ServiceConfig, VirtualAddress};
+use repl_cluster::host::bounded;
 use toml::{Table, Value};
 
 use super::args::Network;

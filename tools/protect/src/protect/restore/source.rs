@@ -3,14 +3,13 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use nbd_server::bounded;
-use nbd_server::config::size;
-use nbd_server::internal::host::lock_file;
 use repl_base::Failure;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::tree::{self, TreeStats, cannot};
 use repl_base::system::watched::Stop;
 use repl_base::ui::when::Clock;
+use repl_cluster::config::size;
+use repl_cluster::host::{bounded, lock_file};
 use repl_service::backups::choice::{Reader, Refusal, doubt};
 use repl_service::backups::description::{self, Contents, Description, Volume};
 use repl_service::backups::restic::Repository;

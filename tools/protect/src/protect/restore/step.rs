@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use nbd_server::internal::admin::placement::Switch;
 use repl_base::procedure;
+use repl_cluster::admin::placement::Switch;
 
 use super::progress::{Progress, State};
 

@@ -10,8 +10,6 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nbd_server::internal::config::VolumeMount;
-use nbd_server::internal::host::durable;
 use nix::sys::statvfs::statvfs;
 use repl_base::Failure;
 use repl_base::procedure::check_interrupt;
@@ -21,6 +19,8 @@ use repl_base::system::tree::{self, cannot};
 use repl_base::system::watched::Watched;
 use repl_base::system::{blkid, confined};
 use repl_base::ui::bar;
+use repl_cluster::config::service::VolumeMount;
+use repl_cluster::host::durable;
 use repl_service::backups::description::{FileSystem, IMAGE, Volume};
 use repl_service::manifest::RESTORE_DRAFT as DRAFT;
 use repl_service::systems;
@@ -31,12 +31,9 @@ use super::facts::{Mounted, User};
 use super::observe::Work;
 use super::plan::checks;
 use super::{obstacles, site};
-use crate::protect::database_files::{
-    self,
-    Kind::{Logs, Tables},
-};
+use crate::protect::database_files::Kind::{Logs, Tables};
 use crate::protect::job::{Job, say};
-use crate::protect::volume;
+use crate::protect::{database_files, volume};
 
 /// Covers the signatures of file systems, LUKS and partition tables.
 const HEADER_BYTES: u64 = 1 << 20;

@@ -2,13 +2,13 @@
 
 use std::net::IpAddr;
 
-use nbd_server::config::Node;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::VirtualAddress;
 use netlink_packet_core::NLM_F_DUMP;
 use netlink_packet_route::RouteNetlinkMessage::{self, GetAddress, NewAddress};
 use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage};
 use repl_base::system::netlink;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::Node;
+use repl_cluster::config::service::VirtualAddress;
 
 pub(super) struct Own {
     pub(super) address: VirtualAddress,

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
-use nbd_server::internal::host::durable;
 use repl_base::system::anchor::Anchor;
+use repl_cluster::host::durable;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -230,7 +230,7 @@ impl Blueprint {
         let file = project.blueprint_file();
         let read = || match Anchor::open(&file) {
             Ok(found) if found.is_fixed() && found.is_closed() => Ok(serde_json::from_slice(
-                &nbd_server::bounded::rest_of(found.reader()?)?,
+                &repl_cluster::host::bounded::rest_of(found.reader()?)?,
             )?),
             Ok(_) => Err(io::Error::other("not only root can change it")),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),

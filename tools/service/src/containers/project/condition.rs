@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::bounded;
 use repl_base::system::paths;
+use repl_cluster::host::bounded;
 use serde::{Deserialize, Serialize};
 use supervisor::{Check, Probe, Sign, UnitState};
 

@@ -3,8 +3,8 @@
 
 use std::time::SystemTime;
 
-use nbd_server::internal::admin::facts::containers::repository;
 use repl_base::system::anchor::Anchor;
+use repl_cluster::admin::facts::containers::repository;
 use serde_json::{Value, json};
 
 use super::super::{Container, Engine, Name, api, images, short_id};

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
-use nbd_server::admin::Code;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::{ServiceConfig, has_host_identity};
-use nbd_server::internal::host::settings;
-use nbd_server::shell::quoted;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::mounts;
 use repl_base::system::programs::is_in_path;
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::service::{ServiceConfig, has_host_identity};
+use repl_cluster::host::settings;
+use repl_cluster::host::shell::quoted;
 
 use super::super::{Container, of_engines, of_running_engines};
 use super::outline::Outline;

@@ -8,9 +8,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::host::durable;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::paths::{below, entries_in};
+use repl_cluster::host::durable;
 use rustix::fs::{IFlags, ioctl_getflags};
 
 use super::scan::Scan;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use nbd_server::bounded;
-use nbd_server::internal::host::path_watch::PathWatch;
+use repl_cluster::host::bounded;
+use repl_cluster::host::path_watch::PathWatch;
 use serde::{Deserialize, Serialize};
 
 use super::RunId;

@@ -3,11 +3,11 @@
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::is_host_identity;
-use nbd_server::internal::host::mount_table::Mount;
-use nbd_server::internal::host::path_watch::PathWatch;
 use repl_base::system::mounts;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::service::is_host_identity;
+use repl_cluster::host::mount_table::Mount;
+use repl_cluster::host::path_watch::PathWatch;
 
 use super::fault;
 use super::install::DRAFT_PREFIX;

@@ -10,11 +10,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use nbd_server::config::Node;
-use nbd_server::internal::host::path_watch::PathWatch;
 use repl_base::system::anchor::Entry;
 use repl_base::system::mounts;
 use repl_base::system::paths::entries_in;
+use repl_cluster::config::Node;
+use repl_cluster::host::path_watch::PathWatch;
 use rustix::mount::{OpenTreeFlags, open_tree};
 use serde::{Deserialize, Serialize};
 

@@ -5,9 +5,10 @@ use std::ffi::CString;
 use std::io;
 use std::path::Path;
 
-use nbd_server::internal::protection::{Kind, name_of};
 use nix::unistd::{User, getgrouplist};
 use repl_base::system::shortage::or_absent;
+use repl_cluster::admin::inventory::Kind;
+use repl_cluster::node::protection::name_of;
 use serde::{Deserialize, Serialize};
 
 use crate::files::state::Place;

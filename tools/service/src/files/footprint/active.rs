@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use nbd_server::admin::{Code, Finding, Severity};
-use nbd_server::config::Config;
-use nbd_server::internal::admin::Advice;
-use nbd_server::internal::host::path_watch::PathWatch;
+use repl_cluster::admin::{Advice, Code, Finding, Severity};
+use repl_cluster::config::Config;
+use repl_cluster::host::path_watch::PathWatch;
 
 use super::{Footprint, directories};
 use crate::files::class::Site;

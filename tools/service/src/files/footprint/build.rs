@@ -9,12 +9,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use nbd_server::internal::admin::files::usual_paths;
-use nbd_server::internal::host::mount_table::Mount;
-use nbd_server::internal::host::path_watch::PathWatch;
-use nbd_server::internal::protection::{Kind, name_of};
 use repl_base::system::mounts;
 use repl_base::system::paths::{paths_in, settings_text};
+use repl_cluster::admin::inventory::Kind;
+use repl_cluster::host::mount_table::Mount;
+use repl_cluster::host::path_watch::PathWatch;
+use repl_cluster::node::protection::name_of;
+use repl_cluster::node::software::usual_paths;
 
 use super::disks::Disks;
 use super::look::{Look, effective_lines};

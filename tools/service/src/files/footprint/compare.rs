@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::{Code, Finding, Severity};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::Advice;
-use nbd_server::internal::host::mount_table::Mount;
-use nbd_server::internal::host::path_watch::PathWatch;
-use nbd_server::internal::protection::{Kind, id_of};
 use repl_base::system::mounts;
+use repl_cluster::admin::inventory::Kind;
+use repl_cluster::admin::{Advice, Code, Finding, Severity};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::host::mount_table::Mount;
+use repl_cluster::host::path_watch::PathWatch;
+use repl_cluster::node::protection::id_of;
 
 use super::accounts::Account;
 use super::build::is_in_open_list;

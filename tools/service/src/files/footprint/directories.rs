@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::{Code, Finding, Severity};
-use nbd_server::internal::admin::Advice;
-use nbd_server::internal::host::path_watch::PathWatch;
 use repl_base::system::mounts;
+use repl_cluster::admin::{Advice, Code, Finding, Severity};
+use repl_cluster::host::path_watch::PathWatch;
 use serde::{Deserialize, Serialize};
 
 use super::accounts::Account;

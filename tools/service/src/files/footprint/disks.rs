@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::config::ServiceConfig;
-use nbd_server::internal::host::mount_table::{Mount, unescape};
 use repl_base::system::mounts;
 use repl_base::system::paths::settings_text;
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::host::mount_table::{Mount, unescape};
 
 use super::look::effective_lines;
 use crate::files::class::is_below;
@@ -70,7 +70,7 @@ impl Disks {
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::internal::host::mount_table::parse;
+    use repl_cluster::host::mount_table::parse;
 
     use super::*;
 

@@ -5,10 +5,10 @@ use std::ffi::OsString;
 use std::fs::Metadata;
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::host::mount_table::Mount;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::mounts;
 use repl_base::system::paths::entries_in;
+use repl_cluster::host::mount_table::Mount;
 
 use super::look::effective_lines;
 use crate::files::class::{has_extension, is_leftover};

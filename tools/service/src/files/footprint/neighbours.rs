@@ -5,12 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use nbd_server::admin::{Code, Finding, Severity};
-use nbd_server::internal::admin::Advice;
-use nbd_server::internal::admin::files::usual_paths;
-use nbd_server::internal::host::mount_table::Mount;
-use nbd_server::internal::host::path_watch::PathWatch;
 use repl_base::system::mounts;
+use repl_cluster::admin::{Advice, Code, Finding, Severity};
+use repl_cluster::host::mount_table::Mount;
+use repl_cluster::host::path_watch::PathWatch;
+use repl_cluster::node::software::usual_paths;
 
 use super::{Footprint, named};
 use crate::files::certbot;

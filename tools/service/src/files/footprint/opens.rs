@@ -11,15 +11,15 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::config::ServiceConfig;
-use nbd_server::internal::host::mount_table::Mount;
-use nbd_server::internal::host::priority;
+use data_path::reactor::priority;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use nix::sys::fanotify::{EventFFlags, Fanotify, FanotifyEvent, InitFlags, MarkFlags, MaskFlags};
 use repl_base::system::mutex::lock;
 use repl_base::system::paths::below;
 use repl_base::system::{mounts, processes, shortage, step};
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::host::mount_table::Mount;
 
 use super::disks::Disks;
 use super::processes::Members;

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::{Code, Finding, Severity};
-use nbd_server::internal::admin::Advice;
-use nbd_server::internal::host::mount_table::Mount;
 use repl_base::system::mounts;
+use repl_cluster::admin::{Advice, Code, Finding, Severity};
+use repl_cluster::host::mount_table::Mount;
 use serde::{Deserialize, Serialize};
 
 use super::{Footprint, named};

@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::path::Path;
 
-use nbd_server::admin::{Code, Finding, Severity};
-use nbd_server::config::Config;
-use nbd_server::internal::admin::Advice;
+use repl_cluster::admin::{Advice, Code, Finding, Severity};
+use repl_cluster::config::Config;
 
 use super::look::Look;
 use super::{Footprint, Item, named};

@@ -3,9 +3,9 @@ mod needs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use nbd_server::admin::Severity;
-use nbd_server::internal::config::ServiceConfig;
-use nbd_server::internal::host::path_watch::PathWatch;
+use repl_cluster::admin::Severity;
+use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::host::path_watch::PathWatch;
 
 use super::*;
 use crate::files::class::{Class, Site};

@@ -1,6 +1,6 @@
 use std::net::SocketAddr;
 
-use nbd_server::internal::admin::offer::Standing;
+use repl_cluster::admin::offer::Standing;
 use repl_testing::assert_contains;
 
 use super::*;

@@ -3,8 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::Code;
-use nbd_server::internal::admin::Problem;
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
 
 use super::sections::{Reader, Section, bind_address, replicated};
 use crate::offer::{Answers, Item, tcp, udp};

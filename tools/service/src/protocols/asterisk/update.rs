@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::{Probe, ServiceConfig};
-use nbd_server::shell::quoted;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::processes;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::service::{Probe, ServiceConfig};
+use repl_cluster::host::shell::quoted;
 use servers::asterisk::{FREEPBX_UNIT, PROGRAM};
 
 use super::transports::{self, PROBE_ENDPOINT, PROBE_SECTION};

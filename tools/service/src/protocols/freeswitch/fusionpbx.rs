@@ -5,10 +5,10 @@ mod database;
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::Code;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::paths::real;
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::service::ServiceConfig;
 use servers::freeswitch::{FUSIONPBX_CACHE, FUSIONPBX_CONFIG, MUSIC_DIR};
 
 use super::console::Console;

@@ -11,11 +11,11 @@ use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use nbd_server::internal::host::account;
 use repl_base::nodes::queries::ask_each;
 use repl_base::system::anchor::Entry;
 use repl_base::system::paths::entries_in;
 use repl_base::system::{programs, step};
+use repl_cluster::host::account;
 
 use super::repair::Call;
 use super::row::Row;

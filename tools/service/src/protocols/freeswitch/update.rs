@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use nbd_server::bounded;
-use nbd_server::internal::admin::Problem;
 use repl_base::system::paths::paths_in;
 use repl_base::system::programs;
 use repl_base::system::systemd::UNITS_DIR;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::host::bounded;
 use servers::freeswitch::{SETTINGS_DIR, UNIT};
 
 use super::settings::Settings;

@@ -4,8 +4,8 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use nbd_server::internal::admin::offer::Transport;
 use netlink_packet_core::{NetlinkDeserializable, NetlinkHeader};
+use repl_cluster::admin::offer::Transport;
 use zerocopy::network_endian::U16;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 

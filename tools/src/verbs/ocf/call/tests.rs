@@ -1,7 +1,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixListener;
 
-use nbd_server::admin::{AdminError, to_line};
+use repl_cluster::admin::{AdminError, to_line};
 
 use super::super::tests::{started_args, status};
 use super::*;

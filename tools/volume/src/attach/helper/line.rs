@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::Parser;
-use nbd_server::config::DEFAULT_FILE;
-use nbd_server::shell::quoted;
 use repl_base::Failure;
+use repl_cluster::config::DEFAULT_FILE;
+use repl_cluster::host::shell::quoted;
 
 const HINT: &str = "run mount -t replicator RESOURCE/VOLUME DIRECTORY";
 

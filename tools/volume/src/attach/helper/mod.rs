@@ -13,11 +13,6 @@ use std::process::Command;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::client::{Client, as_it_runs, status_of};
-use nbd_server::admin::{ExitCode, Role};
-use nbd_server::attached::MOUNT_ROLE_FILE;
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::Request;
 use repl_base::Failure;
 use repl_base::nodes::send::send;
 use repl_base::system::paths::real;
@@ -25,6 +20,11 @@ use repl_base::system::programs::{UNLIMITED, make_change, require};
 use repl_base::system::step::Cancel;
 use repl_base::system::tree::cannot;
 use repl_base::system::{blkid, mounts, signals};
+use repl_cluster::admin::client::{Client, as_it_runs, status_of};
+use repl_cluster::admin::protocol::Request;
+use repl_cluster::admin::{ExitCode, Role};
+use repl_cluster::config::{Config, Node};
+use repl_cluster::node::attached::MOUNT_ROLE_FILE;
 
 use super::lock::Lock;
 use super::state::State;
@@ -185,7 +185,7 @@ fn give_up_role(socket: &Path) -> Result<(), Failure> {
     let demote = || -> Result<_, Failure> {
         let mut client = Client::connect(&server::admin_socket(socket))?;
         match client.request(&Request::Demote { force: false })? {
-            nbd_server::internal::admin::Response::Done { .. } => Ok(()),
+            repl_cluster::admin::protocol::Response::Done { .. } => Ok(()),
             other => Err(Failure::of(other)),
         }
     };
@@ -222,7 +222,7 @@ fn provide_file_system(line: &Line, config: &Config, device: &Path) -> Result<()
         bail!(
             "{volume} has data, but no known file system: to examine it, run {0} promote && {0} \
              attach {volume} /dev/nbd0",
-            nbd_server::tls::identity::replctl(config)
+            repl_cluster::tls::identity::replctl(config)
         );
     }
     let Some(kind) = &line.mkfs else {

@@ -4,11 +4,11 @@
 use std::net::TcpStream;
 use std::time::Duration;
 
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::SilenceKind;
 use repl_base::Failure;
 use repl_base::nodes::queries::ask_all;
 use repl_base::system::processes;
+use repl_cluster::admin::SilenceKind;
+use repl_cluster::config::{Config, Node};
 
 /// How long a host may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

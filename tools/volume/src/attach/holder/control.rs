@@ -11,10 +11,6 @@ use std::process::Child;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use nbd_server::attached::now_ms;
-use nbd_server::internal::holder::{self, Report, write_lock};
-use nbd_server::internal::host::child::{self, Waited};
-use nbd_server::lossy;
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::signal::{Signal, kill};
@@ -22,6 +18,10 @@ use nix::unistd::Pid;
 use repl_base::Failure;
 use repl_base::system::owner::Owner;
 use repl_base::system::systemd;
+use repl_cluster::host::child::{self, Waited};
+use repl_cluster::host::lossy;
+use repl_cluster::node::attached::holder::{self, Report, write_lock};
+use repl_cluster::node::attached::now_ms;
 
 use super::process;
 use crate::attach::attachment::Attachment;

@@ -4,8 +4,8 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::EarlyStatus;
-use nbd_server::nbd::client::claim::OpenError;
+use repl_cluster::admin::EarlyStatus;
+use repl_cluster::nbd_client::claim::OpenError;
 
 /// The pause between two status requests to the server that the device uses.
 const STATUS_PAUSE: Duration = Duration::from_millis(500);

@@ -33,12 +33,12 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use nbd_server::admin::lease::KnownRecord;
-use nbd_server::attached::now_ms;
-use nbd_server::internal::holder::Report;
-use nbd_server::nbd::client::ExportDetails;
-use nbd_server::nbd::protocol::TransmissionFlags;
+use data_path::nbd::protocol::TransmissionFlags;
 use repl_base::Failure;
+use repl_cluster::admin::lease::KnownRecord;
+use repl_cluster::nbd_client::ExportDetails;
+use repl_cluster::node::attached::holder::Report;
+use repl_cluster::node::attached::now_ms;
 
 use super::attachment::Attachment;
 use super::netlink::{Geometry, Nbd};

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::mpsc::Sender;
 
-use nbd_server::reactor::flusher::become_io_flusher;
+use data_path::reactor::flusher::become_io_flusher;
 use nix::sys::mman::{MlockAllFlags, mlockall};
 use nix::sys::signal::Signal;
 use repl_base::system::paths::entries_in;

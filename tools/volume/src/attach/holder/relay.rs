@@ -8,10 +8,10 @@ use std::net::TcpStream;
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 
-use nbd_server::tls::{Channel, RecordError};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{setsockopt, sockopt};
+use repl_cluster::tls::{Channel, RecordError};
 
 /// The most that is read at once.
 const CHUNK_BYTES: usize = 64 << 10;

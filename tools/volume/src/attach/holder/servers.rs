@@ -10,16 +10,16 @@ use std::sync::{Arc, Mutex};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::client::Client;
-use nbd_server::admin::lease::{self, KnownRecord};
-use nbd_server::admin::{Report, Role};
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::nbd::client::ExportDetails;
-use nbd_server::nbd::client::claim::{self, OpenError};
-use nbd_server::tls::Channel;
-use nbd_server::tls::identity::Identity;
 use repl_base::nodes::queries::report_within;
 use repl_base::system::mutex::lock;
+use repl_cluster::admin::client::Client;
+use repl_cluster::admin::lease::{self, KnownRecord};
+use repl_cluster::admin::{Report, Role};
+use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::nbd_client::ExportDetails;
+use repl_cluster::nbd_client::claim::{self, OpenError};
+use repl_cluster::tls::Channel;
+use repl_cluster::tls::identity::Identity;
 
 use super::keeper::{Job, Server, Sight};
 use super::{Event, spawn};

@@ -11,8 +11,8 @@ use std::sync::mpsc::Sender;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use nbd_server::bounded;
 use repl_base::system::systemd;
+use repl_cluster::host::bounded;
 
 use super::{Event, spawn};
 use crate::attach::nbd_device::attribute;

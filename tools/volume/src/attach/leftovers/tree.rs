@@ -3,7 +3,7 @@
 //! These are the mounts of its file system, which include bind mounts; the mounts inside those; and
 //! overlays with a layer there. None of them is usable without the device.
 
-use nbd_server::internal::host::mount_table::{self, Mount, unescape};
+use repl_cluster::host::mount_table::{self, Mount, unescape};
 
 fn depends_on(mount: &Mount, other: &Mount) -> bool {
     let options = mount

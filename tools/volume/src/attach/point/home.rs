@@ -16,10 +16,7 @@ use std::sync::atomic::Ordering;
 use std::thread::sleep;
 use std::time::Duration;
 
-use nbd_server::internal::holder::{self, LOCK_FILE, write_lock};
-use nbd_server::internal::host::child::{self, Waited};
-use nbd_server::reactor::flusher::become_io_flusher;
-use nbd_server::{lossy, unix};
+use data_path::reactor::flusher::become_io_flusher;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -27,6 +24,9 @@ use repl_base::Failure;
 use repl_base::system::paths::create_private_dirs;
 use repl_base::system::programs::poll;
 use repl_base::system::signals;
+use repl_cluster::host::child::{self, Waited};
+use repl_cluster::host::{lossy, unix};
+use repl_cluster::node::attached::holder::{self, LOCK_FILE, write_lock};
 
 use crate::attach::holder::process;
 use crate::attach::state::State;

@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::bounded;
-use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::system::tree::cannot;
+use repl_cluster::host::bounded;
+use repl_cluster::host::shell::quoted;
 use serde::{Deserialize, Serialize};
 
 use crate::attach::state::State;

@@ -6,10 +6,9 @@
 
 use std::path::Path;
 
-use nbd_server::attached::ROOT;
-use nbd_server::bounded;
-use nbd_server::internal::host::durable;
 use repl_base::Failure;
+use repl_cluster::host::{bounded, durable};
+use repl_cluster::node::attached::ROOT;
 
 use crate::attach::run;
 use crate::attach::state::{Mark, POINT_FILE_NAME};

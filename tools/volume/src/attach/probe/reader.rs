@@ -1,6 +1,6 @@
 //! The child process of a probe: `replctl --read-device PATH CHUNK` copies one chunk to stdout.
 //!
-//! The shell agents run it too. It is no interface.
+//! The shell agents run it too.
 
 use std::ffi::OsString;
 use std::fs::File;

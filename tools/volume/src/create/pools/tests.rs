@@ -1,6 +1,6 @@
 //! Tests of the decisions, on a pool with 200 MiB free.
 
-use nbd_server::internal::host::thin::{Storage, ThinPool};
+use data_path::reactor::thin::{Storage, ThinPool};
 use repl_testing::assert_contains;
 
 use super::*;

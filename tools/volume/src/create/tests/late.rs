@@ -2,7 +2,7 @@
 
 use std::io;
 
-use nbd_server::internal::migration::record_path;
+use repl_cluster::node::migration::record_path;
 use repl_testing::Site;
 
 use super::*;
@@ -144,7 +144,7 @@ fn two_volumes() -> Site {
     let mut site = Site::new("a");
     site.config
         .volumes
-        .insert(0, nbd_server::config::Volume::named("rec", 2 * BYTES));
+        .insert(0, repl_cluster::config::Volume::named("rec", 2 * BYTES));
     site
 }
 

@@ -9,11 +9,11 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use nbd_server::config::{Node, Volume};
-use nbd_server::stores::space;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use repl_base::Failure;
+use repl_cluster::config::{Node, Volume};
+use repl_cluster::node::stores::space;
 use replicator::meta::volumes::Volumes;
 
 /// Room for the recovery of a file system, even where sparse stores could need all free space.

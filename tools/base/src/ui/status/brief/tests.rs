@@ -1,5 +1,5 @@
-use nbd_server::admin::{Connection, Finding, Severity};
-use nbd_server::internal::admin::{Advice, Diagnosis, Unused};
+use repl_cluster::admin::verdict::Unused;
+use repl_cluster::admin::{Advice, Connection, Diagnosis, Finding, Severity};
 use repl_testing::assert_contains;
 
 use super::super::tests::config;

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use nbd_server::config::Config;
-use nbd_server::internal::config::History;
 use repl_base::Failure;
 use repl_base::procedure::{Consent, Plan, Procedure};
+use repl_cluster::config::Config;
+use repl_cluster::config::history::History;
 use repl_service::files::lists::List;
 use repl_testing::model::Model;
 

@@ -1,8 +1,8 @@
 //! Refuses a restore that is unsafe or bound to fail.
 
-use nbd_server::config::size;
-use nbd_server::shell::quoted;
 use repl_base::Failure;
+use repl_cluster::config::size;
+use repl_cluster::host::shell::quoted;
 use repl_service::backups::description::Volume;
 
 use super::{is_supervised, refuse, settings};

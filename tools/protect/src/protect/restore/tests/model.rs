@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use nbd_server::admin::service::Phase;
-use nbd_server::internal::protection::Step as Stage;
 use repl_base::Failure;
 use repl_base::procedure::Procedure;
+use repl_cluster::admin::inventory::Step as Stage;
+use repl_cluster::admin::service::Phase;
 use repl_testing::model::{self, Accident, Model};
 
 use super::Scene;

@@ -1,7 +1,7 @@
 //! The refusals, the risks and the warnings of single plans.
 
-use nbd_server::admin::service::Phase;
-use nbd_server::internal::protection::Step as Stage;
+use repl_cluster::admin::inventory::Step as Stage;
+use repl_cluster::admin::service::Phase;
 
 use super::Scene;
 use super::model::Host;

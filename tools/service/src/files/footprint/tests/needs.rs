@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use nbd_server::admin::Finding;
+use repl_cluster::admin::Finding;
 use repl_testing::assert_contains;
 
 use super::*;

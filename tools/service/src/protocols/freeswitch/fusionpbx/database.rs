@@ -3,12 +3,12 @@
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
-use nbd_server::admin::Code;
-use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::{ServiceConfig, VirtualAddress};
-use nbd_server::internal::host::account;
 use repl_base::system::step;
 use repl_base::text::line;
+use repl_cluster::admin::Code;
+use repl_cluster::admin::problem::Problem;
+use repl_cluster::config::service::{ServiceConfig, VirtualAddress};
+use repl_cluster::host::account;
 
 use super::super::host_name;
 use super::value;

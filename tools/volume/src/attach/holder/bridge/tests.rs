@@ -1,4 +1,4 @@
-use nbd_server::nbd::protocol::REQUEST_MAGIC;
+use data_path::nbd::protocol::REQUEST_MAGIC;
 
 use super::*;
 

@@ -1,0 +1,48 @@
+//! The causes for maintenance and for a stopped service. Every data node reports these orders, but
+//! each is one cause of the whole cluster.
+
+use crate::admin::verdict::cluster_view::ClusterView;
+use crate::admin::verdict::words::are;
+use crate::admin::verdict::{Cause, Urgency};
+use crate::admin::{Code, Report, Role, faults};
+
+pub(super) fn find(cluster: &ClusterView<'_>, primary: Option<&str>) -> Vec<Cause> {
+    let is_ready = |r: &Report| r.phase().is_some() && !r.has(Code::Rewinding);
+    let can_start = primary.is_some_and(|name| cluster.report(name).is_none_or(is_ready));
+    let cause = |code, finding: fn(_, _) -> crate::admin::Finding| {
+        let hosts = cluster.reports().filter(|report| report.has(code));
+        let host = hosts.min_by_key(|report| Some(report.node.as_str()) != primary)?;
+        let finding = finding(cluster.config, host.node.as_str());
+        let urgency = match (code, primary) {
+            (Code::Maintenance, None) => Urgency::First,
+            _ => Urgency::Fault,
+        };
+        // `service start` waits for the service, so the repair of the Primary comes first.
+        let advice = (code == Code::Maintenance || can_start).then_some(finding.advice);
+        let cause = Cause::new(code, None, urgency, finding.text + &exceptions(cluster));
+        Some(cause.with(advice.unwrap_or_default()))
+    };
+    let maintenance = cause(Code::Maintenance, faults::maintenance);
+    let stopped = cause(Code::ServiceStopped, faults::service_stopped);
+    // `service start` works in maintenance, but the end of maintenance starts no stopped service.
+    stopped.into_iter().chain(maintenance).collect()
+}
+
+/// Names the data nodes that act as if there were no order.
+fn exceptions(cluster: &ClusterView<'_>) -> String {
+    let ignores = |report: &&Report| {
+        report.role != Role::Witness
+            && report
+                .service
+                .as_ref()
+                .is_none_or(|service| service.ignores_orders)
+    };
+    let older = cluster.reports().filter(ignores).map(|r| r.node.as_str());
+    match Vec::from_iter(older).as_slice() {
+        [] => String::new(),
+        older => format!(
+            "; but {} too old for this order, and may start the service",
+            are(older)
+        ),
+    }
+}

@@ -1,0 +1,25 @@
+//! A configured node on this host: its files, sockets, devices, unit and running process. `repld`
+//! and the tools both use this.
+
+pub mod args;
+pub mod attached;
+pub mod backups;
+pub mod history;
+pub mod listen;
+pub mod migration;
+pub mod mounts;
+pub mod needs;
+pub mod observers;
+pub mod pacemaker;
+pub mod points;
+pub mod protection;
+pub mod rewind;
+pub mod room;
+pub mod running;
+pub mod sandbox;
+pub mod service_run;
+pub mod software;
+pub mod stores;
+mod undo_place;
+mod undo_record;
+pub mod version;
