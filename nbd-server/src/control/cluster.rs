@@ -192,8 +192,7 @@ impl Cluster {
             }
             let since = last.map_or(now, |(_, since)| since);
             // A refusal stands until the next attempt, which can be minutes away.
-            let stands =
-                |why: &Silence| matches!(why.kind, SilenceKind::Refused | SilenceKind::Older);
+            let stands = |why: &Silence| why.kind == SilenceKind::Refused;
             let renewed = replies
                 .values()
                 .filter(|(_, reply)| !(**reply).as_ref().is_err_and(stands));

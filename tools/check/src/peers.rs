@@ -23,7 +23,7 @@ use repl_cluster::admin::hello::{self, Query};
 use repl_cluster::admin::last_host::LastHost;
 use repl_cluster::admin::problem::Problem;
 use repl_cluster::admin::remote::{GreetError, exchange, greet, least_timeout, unreachable};
-use repl_cluster::admin::{Membership, PeerStatus, Report, Severity, Silence, SilenceKind, feed};
+use repl_cluster::admin::{Membership, PeerStatus, Report, Severity, feed};
 use repl_cluster::config::{Config, MetricsListen, Node};
 use repl_cluster::host::net::packet_bytes;
 use replicator::wire::hello::{Hello, HelloError};
@@ -193,15 +193,9 @@ fn probe_peer(config: &Config, node: &Node, other: &Node) -> Probe {
         .or_else(|| lost_packets(address, &probe.encode(), timeout))
         .or_else(|| match &*reply {
             Ok(status) => disagreement(config, node, other, status),
-            Err(silence) => not_compared(silence),
+            Err(silence) => Some(Problem::unchecked("its volumes and settings", &silence.why)),
         });
     problem.map_or(Ok(()), Err)
-}
-
-/// Reports a peer that has answered the probe, but has sent no status. An older version never does.
-fn not_compared(silence: &Silence) -> Option<Problem> {
-    (silence.kind != SilenceKind::Older)
-        .then(|| Problem::unchecked("its volumes and settings", &silence.why))
 }
 
 /// Reports that the two nodes were created with different volumes, which blocks the first
@@ -372,14 +366,5 @@ mod tests {
         assert_contains(&text, &["(db of 4 GiB)", "(db of 8 GiB)"]);
         let text = difference("db", (8 << 30) - 4096).unwrap().seen;
         assert_contains(&text, &["(db of 8589930496 bytes)"]);
-    }
-
-    #[test]
-    fn a_peer_without_a_status_passes_only_if_its_version_sends_none() {
-        let mut silence = super::Silence::from("it has timed out".to_owned());
-        let text = super::not_compared(&silence).unwrap().seen;
-        assert_contains(&text, &["cannot check", "it has timed out"]);
-        silence.kind = super::SilenceKind::Older;
-        assert_eq!(super::not_compared(&silence), None);
     }
 }

@@ -139,12 +139,7 @@ type Connect<'a> = &'a dyn Fn() -> Result<Client, ClientError>;
 
 fn relay(connect: Connect<'_>, mailbox: &Weak<Mutex<Mailbox>>, reader: &Thread) {
     while mailbox.strong_count() > 0 {
-        // An update ends the peer's connection, and this link with it.
-        if let (Err(ClientError::Older { .. }), Some(mailbox)) =
-            (follow(connect, mailbox, reader), mailbox.upgrade())
-        {
-            return deliver(&mailbox, ServiceView::default(), reader);
-        }
+        let _ = follow(connect, mailbox, reader);
         std::thread::sleep(RECONNECT);
     }
 }
@@ -172,10 +167,6 @@ fn follow(
     let Response::Status(status) = client.request(&Request::Status)? else {
         return Ok(());
     };
-    if status.is_version_0_1() {
-        let node = status.status.node;
-        return Err(ClientError::Older { node });
-    }
     client.omit_repeats(&status)?;
     let service = |request| Request::Service { request };
     let show = service(ServiceRequest::Show);

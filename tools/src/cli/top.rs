@@ -13,8 +13,7 @@ use repl_cluster::admin::activity::Counters;
 use repl_cluster::admin::client::Client;
 use repl_cluster::admin::feed::Look;
 use repl_cluster::admin::protocol::{Request, Response};
-use repl_cluster::admin::remote::OLDER_PAUSE;
-use repl_cluster::admin::{Judgement, Report, Silence, SilenceKind, timestamp};
+use repl_cluster::admin::{Judgement, Report, Silence, timestamp};
 use repl_cluster::config::{Config, Node};
 use serde::Serialize;
 
@@ -67,12 +66,7 @@ impl Source {
         let connect = || connect(config, here, to);
         let reading = self.link.ask(config, connect, Some(Look::Latest), counters);
         reading.inspect_err(|why| {
-            let pause = if why.kind == SilenceKind::Older {
-                OLDER_PAUSE
-            } else {
-                RETRY_PAUSE
-            };
-            self.silence = Some((why.clone(), Instant::now() + pause));
+            self.silence = Some((why.clone(), Instant::now() + RETRY_PAUSE));
         })
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Only this workspace uses this crate. Nothing here is an interface.
 
-#![allow(missing_docs, clippy::unwrap_used)]
+#![allow(clippy::unwrap_used)]
 
 pub mod model;
 pub mod released;

@@ -8,8 +8,7 @@ use repl_cluster::admin::activity::Minute;
 use repl_cluster::admin::client::Client;
 use repl_cluster::admin::feed::Look;
 use repl_cluster::admin::protocol::{Request, Response};
-use repl_cluster::admin::remote::OLDER_PAUSE;
-use repl_cluster::admin::{Report, Silence, SilenceKind};
+use repl_cluster::admin::{Report, Silence};
 use repl_cluster::config::Config;
 
 use super::board::Board;
@@ -37,18 +36,12 @@ pub(super) async fn follow(board: Arc<Board>, node: usize) {
         let (asked, client) = (Arc::clone(&board), connection.take());
         let answer =
             tokio::task::spawn_blocking(move || ask(&asked.config, asked.me, node, client));
-        let mut pause = EVERY;
         let disk = match answer.await {
             Ok(Ok((client, report))) => {
                 connection = Some(client);
                 Ok(Arc::new(report))
             }
-            Ok(Err(error)) => {
-                if error.kind == SilenceKind::Older {
-                    pause = OLDER_PAUSE;
-                }
-                Err(error)
-            }
+            Ok(Err(error)) => Err(error),
             Err(error) => Err(error.to_string().into()),
         };
         board.note(node, |info| {
@@ -56,7 +49,7 @@ pub(super) async fn follow(board: Arc<Board>, node: usize) {
             let minutes = connection.as_ref().map(|c| Arc::clone(&c.last_hour));
             info.last_hour = minutes.unwrap_or_default();
         });
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(EVERY).await;
     }
 }
 

@@ -155,8 +155,7 @@ impl Client {
     /// longer.
     ///
     /// # Errors
-    /// [`ClientError::Remote`] if the node is unreachable, or [`ClientError::Older`] if its version
-    /// has no remote status.
+    /// [`ClientError::Remote`] if the node is unreachable or refuses.
     pub fn connect_remote(config: &Config, from: &Node, to: &Node) -> Result<Self, ClientError> {
         Self::remote(config, from, to).map_err(|failed| failed.error)
     }

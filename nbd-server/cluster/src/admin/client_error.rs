@@ -34,14 +34,6 @@ pub enum ClientError {
         /// The cause and the remedy.
         why: String,
     },
-    /// The remote node runs a version that does not report its status over the network.
-    #[error(
-        "{node} runs an older version, which reports its status only on its own host: upgrade it, or run replctl status there"
-    )]
-    Older {
-        /// The name of the node.
-        node: String,
-    },
     /// The connection broke.
     #[error("repld closed the connection: {0}; check its log, or try again")]
     Broken(io::Error),

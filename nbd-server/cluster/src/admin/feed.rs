@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use super::client::{Client, ClientError};
 use super::facts::Facts;
 use super::protocol::{Request, Response};
-use super::remote::OLDER_PAUSE;
 use super::{Report, Role, Silence, SilenceKind};
 use crate::config::Config;
 
@@ -158,7 +157,6 @@ pub fn follow(
                 usual = Duration::ZERO;
                 PAUSE_STEP.saturating_sub(began.elapsed())
             }
-            (Err(why), _) if why.kind == SilenceKind::Older => OLDER_PAUSE,
             (Err(why), _) if why.kind == SilenceKind::Refused => pace.refused_pause,
             _ => usual,
         };

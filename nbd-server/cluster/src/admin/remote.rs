@@ -40,9 +40,6 @@ pub fn least_timeout(config: &Config, from: &Node, to: &Node) -> Duration {
     }
 }
 
-/// The pause before a node without remote status is queried again. Such a node may log each query.
-pub const OLDER_PAUSE: Duration = Duration::from_secs(300);
-
 /// Reports to `to` that the process in which `from` was Primary of `epoch` has exited. Call this
 /// only on the host of `from`, after observing the exit.
 ///
@@ -324,15 +321,19 @@ pub(super) fn open_status(
         &Choice::of(from, to),
     )?;
     let refused = |why: String| Err(Unanswered::new(SilenceKind::Refused, failed(to, why)));
-    if let Some(why) = answer.refusal.filter(|_| to.runs_repl_witness()) {
-        return refused(why.to_string());
-    }
-    if answer.refusal.is_some() {
-        let node = to.name.clone();
-        return Err(Unanswered::new(
-            SilenceKind::Older,
-            ClientError::Older { node },
-        ));
+    match answer.refusal {
+        None => {}
+        Some(why) if to.runs_repl_witness() || stream.is_encrypted() => {
+            return refused(why.to_string());
+        }
+        // `repld` gives no reason in clear text.
+        Some(_) => {
+            return refused(format!(
+                "it accepts only encrypted connections, and {} has no secret beside it: run \
+                 replctl check",
+                config.file.display()
+            ));
+        }
     }
     Ok((stream, answer))
 }

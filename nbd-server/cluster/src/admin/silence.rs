@@ -19,8 +19,6 @@ pub enum SilenceKind {
     NoAnswer,
     /// A program answers there, but one of the two sides does not accept the other.
     Refused,
-    /// The node runs a version that reports its status only on its own host.
-    Older,
 }
 
 impl SilenceKind {
@@ -66,7 +64,6 @@ impl From<ClientError> for Silence {
     fn from(error: ClientError) -> Self {
         let kind = match &error {
             ClientError::Absent { source, .. } => SilenceKind::of_socket(source),
-            ClientError::Older { .. } => SilenceKind::Older,
             ClientError::OtherNode { .. } => SilenceKind::Refused,
             _ => SilenceKind::NoAnswer,
         };

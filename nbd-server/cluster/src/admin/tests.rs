@@ -442,7 +442,6 @@ fn a_failed_query_has_the_kind_of_its_error() {
             SilenceKind::NotListening,
         ),
         (absent(ErrorKind::PermissionDenied), SilenceKind::NoAnswer),
-        (ClientError::Older { node: "b".into() }, SilenceKind::Older),
         (ClientError::Closed, SilenceKind::NoAnswer),
     ] {
         assert_eq!(Silence::from(error).kind, kind);

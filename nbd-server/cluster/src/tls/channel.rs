@@ -174,6 +174,10 @@ impl<S: io::Read + io::Write> Stream<S> {
         }
     }
 
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.channel.is_some()
+    }
+
     /// Returns the underlying socket.
     pub fn socket(&self) -> &S {
         &self.socket

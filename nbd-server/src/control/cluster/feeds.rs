@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use repl_cluster::admin::client::Client;
 use repl_cluster::admin::feed::{self, Pace, Reply};
-use repl_cluster::admin::{Report, Role, SilenceKind};
+use repl_cluster::admin::{Report, Role};
 use repl_cluster::config::{Config, Node, NodeRole};
 use repl_cluster::host::threads::{lock, spawn};
 use tokio::sync::Notify;
@@ -164,16 +164,9 @@ impl Feeds {
             .collect()
     }
 
-    /// Ends the pauses between queries. A node without remote status may log each one.
+    /// Ends the pauses between queries.
     pub(super) fn hurry(&self) {
-        let is_older =
-            |(_, reply): Latest| matches!(&*reply, Err(why) if why.kind == SilenceKind::Older);
-        for feed in self
-            .all
-            .borrow()
-            .values()
-            .filter(|feed| !feed.latest().is_some_and(is_older))
-        {
+        for feed in self.all.borrow().values() {
             feed.thread.unpark();
         }
     }

@@ -155,7 +155,7 @@ fn a_failed_remote_query_names_its_cause() {
         to: name(""),
         ..question
     };
-    // Imitates an older version, which logs the query as a stranger's only if the resource differs.
+    // A node with a secret refuses a query in clear text.
     answering(config.nodes[1].address, move |question| {
         assert_ne!(question.resource.as_str(), "pbx");
         let why = question.refusal.unwrap();
@@ -166,7 +166,7 @@ fn a_failed_remote_query_names_its_cause() {
         .refuse(&format!("the peer refused: {why}"))
     });
     let text = refusal(&config);
-    assert!(text.contains("b runs an older version"), "{text}");
+    assert!(text.contains("has no secret beside it"), "{text}");
 
     answering(config.nodes[1].address, move |question| Hello {
         from: name("c"),

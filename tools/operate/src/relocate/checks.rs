@@ -1,7 +1,7 @@
 //! The reasons to refuse a move before anything is stopped.
 
 use repl_base::Failure;
-use repl_cluster::admin::{AdminError, Connection, ExitCode, Silence, SilenceKind};
+use repl_cluster::admin::{AdminError, Connection, ExitCode};
 use repl_cluster::config::{Config, Node, NodeRole};
 use repl_cluster::node::pacemaker;
 
@@ -70,7 +70,9 @@ pub(super) fn without_failover(
         }
         None => String::new(),
     };
-    answers.get(to).or_else(|why| unreachable(to, why))?;
+    answers
+        .get(to)
+        .or_else(|why| refuse(ExitCode::Failed, why.to_string()))?;
     answers.judge(config).move_to(to)?;
     let text = format!(
         "the config has no [failover] or [service], so move by hand: {first}on {to} run replctl promote"
@@ -85,7 +87,9 @@ pub(super) fn cluster<'a>(
     answers: &'a Answers,
     to: &str,
 ) -> Result<&'a NodeAnswer, Failure> {
-    let target = answers.get(to).or_else(|why| unreachable(to, why))?;
+    let target = answers
+        .get(to)
+        .or_else(|why| refuse(ExitCode::Failed, why.to_string()))?;
     if target.status.epoch == 0 {
         let text = format!("the cluster has never had a Primary; on {to} run replctl promote");
         return refuse(ExitCode::Failed, text);
@@ -110,18 +114,11 @@ pub(super) fn cluster<'a>(
         let alive = peers.any(|p| p.name == *name && p.connection == Connection::Connected);
         match answer {
             Ok(node) if node.service.is_none() => return too_old(name),
-            Err(why) if alive => return unreachable(name, why),
+            Err(why) if alive => return refuse(ExitCode::Failed, why.to_string()),
             _ => {}
         }
     }
     Ok(target)
-}
-
-fn unreachable<T>(name: &str, why: &Silence) -> Result<T, Failure> {
-    match why.kind {
-        SilenceKind::Older => too_old(name),
-        _ => refuse(ExitCode::Failed, why.to_string()),
-    }
 }
 
 fn too_old<T>(name: &str) -> Result<T, Failure> {

@@ -8,7 +8,7 @@ use repl_base::Failure;
 use repl_base::ui::help::seconds;
 use repl_cluster::admin::placement::{Orders, Storage, Switch};
 use repl_cluster::admin::service::{Phase, ServiceReport, ServiceRequest};
-use repl_cluster::admin::{AdminError, ExitCode, SilenceKind};
+use repl_cluster::admin::{AdminError, ExitCode};
 use repl_cluster::config::{Config, Node, NodeRole};
 
 use super::nodes::{Answers, NodeAnswer, Nodes};
@@ -234,7 +234,7 @@ fn check_manager(nodes: &Nodes<'_>, answers: &Answers, order: Order) -> Result<(
 fn check_nodes(answers: &Answers, order: Order) -> Result<(), Failure> {
     let older = answers.0.iter().filter(|(_, answer)| match answer {
         Ok(node) => node.orders().is_none() || node.report().is_some_and(|r| r.orders.is_none()),
-        Err(why) => why.kind == SilenceKind::Older,
+        Err(_) => false,
     });
     let older = Vec::from_iter(older.map(|(name, _)| name.as_str())).join(" and ");
     let has_taker = answers.answering().any(|node| node.orders().is_some());

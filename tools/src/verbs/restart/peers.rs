@@ -3,15 +3,11 @@
 
 use repl_base::Failure;
 use repl_base::nodes::queries::ask_each;
-use repl_cluster::admin::client::ClientError;
 use repl_cluster::admin::quorums::plain_quorum_of;
 use repl_cluster::admin::{Connection, ExitCode, Membership, PeerStatus, Report, remote};
 use repl_cluster::config::{Config, Node};
 
 use super::refusal;
-
-/// The first feature level whose nodes all answer status queries from other hosts.
-const QUERY_LEVEL: u16 = 2;
 
 /// Refuses if the next `repld` would not get a voter back that the running one is connected to.
 /// `running` is the config that `repld` last accepted, if that is known.
@@ -74,10 +70,6 @@ fn try_peer(
     let asked = former.map_or_else(|| other.clone(), |_| other.only_at(other.address));
     let digest = match remote::config_digest(file, node, &asked) {
         Ok(digest) => digest,
-        Err(ClientError::Older { .. }) if peer.feature_level < Some(QUERY_LEVEL) => return Ok(()),
-        Err(ClientError::Older { .. }) => {
-            return Err(format!("{name} refuses this node; replctl check says why"));
-        }
         Err(error) => {
             return Err(match former {
                 Some(former) => format!("{name} runs at {former}, not at {}", other.address),

@@ -1,10 +1,10 @@
 //! Asks the `repld` of other nodes, or of this one, about their points.
 
 use repl_base::nodes::queries::{ask_each, other_hosts};
+use repl_cluster::admin::Silence;
 use repl_cluster::admin::client::{Client, ClientError};
 use repl_cluster::admin::points::{Closest, Offer, READ_TIMEOUT, Wanted};
 use repl_cluster::admin::protocol::{Request, Response};
-use repl_cluster::admin::{Silence, SilenceKind};
 use repl_cluster::config::{Config, Node, NodeRole};
 
 /// Returns the names of the other nodes that answer, and have the point.
@@ -58,10 +58,7 @@ fn ask(
     let mut client = if node.name == me.name {
         Client::connect_to(node)?
     } else {
-        match Client::query_remote(config, me, node) {
-            Err(silence) if silence.kind == SilenceKind::Older => return Ok(None),
-            client => client?,
-        }
+        Client::query_remote(config, me, node)?
     };
     match client.request(&Request::Status)? {
         Response::Status(report) if report.undo.is_none() => return Ok(None),

@@ -122,10 +122,9 @@ impl<'a> ClusterView<'a> {
         self.reply(name)?.ok()
     }
 
-    /// Why a node did not answer. A version that never answers has no fault.
+    /// Why a node did not answer.
     pub(super) fn silence(&self, name: &str) -> Option<&'a Silence> {
-        let silence = self.reply(name)?.err()?;
-        (silence.kind != SilenceKind::Older).then_some(silence)
+        self.reply(name)?.err()
     }
 
     /// Whether a node's silence is explained by the asking host, which has lost its own connection

@@ -377,10 +377,10 @@ fn an_unreachable_primary_serves_if_the_others_are_connected_to_it() {
 }
 
 #[test]
-fn a_version_without_remote_status_is_no_fault() {
+fn a_peer_that_refuses_the_query_is_a_fault() {
     let mut scene = Scene::new("abc");
-    scene.silence("c", SilenceKind::Older);
-    scene.is(Health::Ok, 1, SURVIVES_ONE);
+    scene.silence("c", SilenceKind::Refused);
+    assert_eq!(scene.verdict().health, Health::Degraded);
 }
 
 #[test]
