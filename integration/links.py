@@ -58,8 +58,7 @@ def faults() -> Iterator[str]:
                 yield f"{place}: {file.name} has no heading for #{anchor}"
     listed = {file for _, file, _ in links(ROOT / "README.md")}
     for page in docs:
-        # A page with the heading "Moved" only keeps a path that a released message prints.
-        if page not in listed and "moved" not in anchors(page):
+        if page not in listed:
             yield f"README.md: add {page.relative_to(ROOT)} to the table of pages"
 
 
