@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use repl_cluster::config::{Config, size};
-use repl_cluster::nbd_client::{Endpoint, Uri};
 
 /// Parses the input as a config file.
 pub fn check(input: &[u8]) {
@@ -19,14 +18,6 @@ pub fn check(input: &[u8]) {
             .replica(index)
             .expect("the core takes what is accepted here");
         for volume in &config.volumes {
-            let uri: Uri = config
-                .nbd_uri(node, volume)
-                .parse()
-                .expect("a good address");
-            assert_eq!(
-                (uri.export, uri.endpoint),
-                (volume.name.clone(), Endpoint::Unix(node.nbd_socket()))
-            );
             assert!(node.store_path(volume).is_absolute());
         }
     }

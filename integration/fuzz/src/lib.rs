@@ -17,7 +17,6 @@ pub mod requests;
 pub mod sums;
 pub mod superblock;
 pub mod undo;
-pub mod uri;
 
 use std::path::Path;
 

@@ -1,7 +1,7 @@
 //! Ages a running cluster, for the scripts in `integration/real`.
 
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
@@ -12,18 +12,15 @@ use integration::past::{Replctl, Scratch, age};
 /// Run it on the Primary.
 #[derive(Debug, Parser)]
 struct Options {
-    /// The mount point of a volume, whose files stay; or the NBD URI of one, whose contents are lost
-    volume: String,
+    /// The mount point of a volume, whose files stay
+    volume: PathBuf,
     /// The command replctl, with the options that it needs
     #[arg(default_value = "replctl", trailing_var_arg = true)]
     replctl: Vec<OsString>,
 }
 
 fn run(Options { volume, replctl }: Options) -> Result<u64, Box<dyn std::error::Error>> {
-    let scratch = match volume.starts_with('/') {
-        true => Scratch::free_space(Path::new(&volume))?,
-        false => Scratch::export(&volume.parse()?)?,
-    };
+    let scratch = Scratch::free_space(&volume)?;
     Ok(age(&Replctl(replctl), scratch)?)
 }
 

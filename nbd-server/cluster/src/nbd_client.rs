@@ -13,7 +13,7 @@ mod uri;
 pub use blocking::{Client, Options};
 pub use handshake::{ExportDetails, Handshake, HandshakeEvent};
 pub use pipeline::{ClientRequest, Completion, Pipeline};
-pub use uri::{DEFAULT_PORT, Endpoint, Uri, UriError};
+pub use uri::{Endpoint, Uri};
 
 use std::io;
 
@@ -24,9 +24,6 @@ use data_path::nbd::protocol::{NbdError, ReplyCode};
 /// An error of the NBD client.
 #[derive(Debug, Error)]
 pub enum ClientError {
-    /// The URI is invalid.
-    #[error(transparent)]
-    Uri(#[from] UriError),
     /// The connection could not be established.
     #[error("cannot connect to the NBD server")]
     Connect(#[source] io::Error),

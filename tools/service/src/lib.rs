@@ -37,6 +37,7 @@ pub mod view;
 
 use std::time::Duration;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use repl_cluster::host::clock;
 use supervisor::Moment;
 
@@ -54,4 +55,10 @@ impl Clock for Moment {
 /// Writes one line to the log.
 pub fn say(text: &str) {
     eprintln!("replctl: {}", repl_base::text::line(text));
+}
+
+/// Returns `text` as one part of a path, a query or a row of FreeSWITCH.
+fn percent_encoded(text: &str) -> String {
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+    utf8_percent_encode(text, RESERVED).to_string()
 }

@@ -111,8 +111,7 @@ fn warn_of_mounts(config: &Config, node: &Node) -> bool {
 }
 
 fn random_pause() -> Duration {
-    let percent = getrandom::u32().map_or(100, |random| random % 200);
-    PAUSE * percent / 100
+    PAUSE * fastrand::u32(..200) / 100
 }
 
 /// Returns the count of this host's calls. `None` without a counted service, or from an older `repld`.

@@ -75,7 +75,7 @@ impl Trust {
 
     /// Returns a short public identifier for `text` that differs between clusters.
     pub(super) fn label(&self, text: &str) -> String {
-        hex(&mac(&self.key, &[b"label", text.as_bytes()])[..4])
+        hex::encode(&mac(&self.key, &[b"label", text.as_bytes()])[..4])
     }
 
     fn is_fresh(&self, nonce: &str) -> bool {
@@ -91,7 +91,7 @@ impl Trust {
         let parts = [what.kind, what.from, what.to, what.theirs, what.ours].map(str::as_bytes);
         let mut parts = parts.to_vec();
         parts.extend([what.body, &what.channel.0]);
-        hex(&mac(&self.key, &parts))
+        hex::encode(mac(&self.key, &parts))
     }
 
     /// Whether a response carries a valid seal.
@@ -119,7 +119,7 @@ impl Trust {
 
 /// The HMAC of a text, in hexadecimal.
 pub(super) fn sign(key: &[u8], text: &str) -> String {
-    hex(&mac(key, &[text.as_bytes()]))
+    hex::encode(mac(key, &[text.as_bytes()]))
 }
 
 /// Returns the HMAC of `parts`, each prefixed with its length.
@@ -153,11 +153,7 @@ pub(super) const RANDOM_CHARS: usize = 64;
 pub(super) fn random() -> Result<String, getrandom::Error> {
     let mut bytes = [0; RANDOM_CHARS / 2];
     getrandom::fill(&mut bytes)?;
-    Ok(hex(&bytes))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    Ok(hex::encode(bytes))
 }
 
 #[cfg(test)]

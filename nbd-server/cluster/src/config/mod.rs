@@ -50,6 +50,7 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use replicator::wire::numbers::NodeList;
 
 /// The file that the programs read unless `--config` names another.
@@ -635,16 +636,13 @@ impl Node {
 
 /// Percent-encodes a path or a name for a URI.
 pub(crate) fn uri_escape(bytes: &[u8]) -> String {
-    let mut out = String::new();
-    for &byte in bytes {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'/' | b'-' | b'_' | b'.' | b'~' => {
-                out.push(char::from(byte));
-            }
-            _ => out.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    out
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'/')
+        .remove(b'-')
+        .remove(b'_')
+        .remove(b'.')
+        .remove(b'~');
+    percent_encode(bytes, RESERVED).to_string()
 }
 
 /// A 128-bit FNV-1a hash. Each string is hashed with its length as a prefix.

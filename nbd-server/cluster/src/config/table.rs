@@ -61,7 +61,7 @@ impl<'t> Table<'t> {
         let name = key.get_ref().to_string();
         let nearest = known
             .iter()
-            .map(|known| (edit_distance(&name, known), *known))
+            .map(|known| (strsim::osa_distance(&name, known), *known))
             .min();
         self.refuse(
             &key.span(),
@@ -467,27 +467,4 @@ pub(super) fn line_of(text: &str, at: usize) -> usize {
         .count();
     // An offset after the final newline is reported on the last line.
     lines.min(text.lines().count().max(1))
-}
-
-/// Returns the edit distance: the number of characters to replace, insert, delete or swap to turn
-/// `a` into `b`.
-fn edit_distance(a: &str, b: &str) -> usize {
-    let a: Vec<char> = a.chars().take(64).collect();
-    let b: Vec<char> = b.chars().collect();
-    let mut rows = vec![(0..=b.len()).collect::<Vec<usize>>()];
-    for i in 1..=a.len() {
-        let mut row = vec![i];
-        for j in 1..=b.len() {
-            let differs = usize::from(a[i - 1] != b[j - 1]);
-            let mut best = (rows[i - 1][j] + 1)
-                .min(row[j - 1] + 1)
-                .min(rows[i - 1][j - 1] + differs);
-            if i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1] {
-                best = best.min(rows[i - 2][j - 2] + 1);
-            }
-            row.push(best);
-        }
-        rows.push(row);
-    }
-    rows[a.len()][b.len()]
 }

@@ -64,72 +64,14 @@ fn scripted(serve: impl FnOnce(UnixStream) + Send + 'static) -> (Client, JoinHan
 }
 
 #[test]
-fn uris_round_trip() {
-    let cases = [
-        (
-            "nbd+unix:///db?socket=/run/r/nbd.sock",
-            Uri::unix("db", "/run/r/nbd.sock"),
-            true,
-        ),
-        (
-            "nbd+unix:///?socket=/a%20b%26c",
-            Uri::unix("", "/a b&c"),
-            true,
-        ),
-        ("nbd+unix://?socket=x", Uri::unix("", "x"), false),
-        ("nbd+unix:///a/b%3F?socket=x", Uri::unix("a/b?", "x"), true),
-        ("nbd://pbx-a:10810/db", Uri::tcp("db", "pbx-a", 10810), true),
-        (
-            "nbd://127.0.0.1/db",
-            Uri::tcp("db", "127.0.0.1", 10809),
-            false,
-        ),
-        ("nbd://[::1]:7/db", Uri::tcp("db", "::1", 7), true),
-        ("nbd://[fe80::1]", Uri::tcp("", "fe80::1", 10809), false),
-        ("nbd://h/%C3%A4", Uri::tcp("\u{e4}", "h", 10809), false),
-    ];
-    for (text, uri, canonical) in cases {
-        assert_eq!(text.parse::<Uri>().as_ref(), Ok(&uri), "{text}");
-        assert_eq!(uri.to_string().parse::<Uri>().as_ref(), Ok(&uri), "{text}");
-        assert!(!canonical || uri.to_string() == text, "{uri}");
-    }
-}
-
-#[test]
-fn invalid_or_unsupported_uris_are_refused() {
-    use UriError as U;
-    type Check = fn(&U) -> bool;
-    let scheme: Check = |error| matches!(error, U::Scheme);
-    let endpoint: Check = |error| matches!(error, U::Endpoint(_));
-    let escape: Check = |error| matches!(error, U::Escape(_));
-    let cases: [(&str, Check); 19] = [
-        ("", scheme),
-        ("/run/nbd.sock", scheme),
-        ("http://h/", scheme),
-        ("nbds://h/db", |error| *error == U::Tls),
-        ("nbd+unix:///db", endpoint),
-        ("nbd+unix://host/db?socket=x", endpoint),
-        ("nbd+unix:///db?socket=", |error| {
-            matches!(error, U::Parameter(_))
-        }),
-        ("nbd+unix:///db?path=x", |error| {
-            matches!(error, U::Parameter(_))
-        }),
-        ("nbd:///db", endpoint),
-        ("nbd://u@h/db", endpoint),
-        ("nbd://[[]/db", endpoint),
-        ("nbd://h]/db", endpoint),
-        ("nbd://h:99999/db", endpoint),
-        ("nbd://[::1/db", endpoint),
-        ("nbd://[::1]x/db", endpoint),
-        ("nbd://h/%2", escape),
-        ("nbd://h/%+1", escape),
-        ("nbd://h/%ff", escape),
-        ("nbd://h/a%00", |error| *error == U::Export),
-    ];
-    for (text, expected) in cases {
-        let error = text.parse::<Uri>().unwrap_err();
-        assert!(expected(&error), "{text}: {error:?}");
+fn a_uri_escapes_its_reserved_bytes() {
+    for (uri, text) in [
+        (Uri::unix("", "/a b&c"), "nbd+unix:///?socket=/a%20b%26c"),
+        (Uri::unix("a/b?", "x"), "nbd+unix:///a/b%3F?socket=x"),
+        (Uri::tcp("db", "pbx-a", 10810), "nbd://pbx-a:10810/db"),
+        (Uri::tcp("\u{e4}", "::1", 7), "nbd://[::1]:7/%C3%A4"),
+    ] {
+        assert_eq!(uri.to_string(), text);
     }
 }
 
@@ -602,13 +544,6 @@ proptest! {
         let mut rest = input.as_slice();
         while let Ok((taken, Some(_))) = pipeline.receive(rest) {
             rest = &rest[taken..];
-        }
-    }
-
-    #[test]
-    fn no_text_makes_the_address_parser_panic(text in "(nbd|nbd\\+unix)?(://)?[\\[\\]a-z:/?=%&0-9\u{e4}]*") {
-        if let Ok(uri) = text.parse::<Uri>() {
-            prop_assert_eq!(uri.to_string().parse::<Uri>(), Ok(uri));
         }
     }
 }

@@ -344,7 +344,7 @@ fn digest(text: &str) -> Option<String> {
     let lines =
         Vec::from_iter(lines.filter(|line| !line.is_empty() && !line.starts_with(['#', ';'])));
     let sum = Sha256::digest(lines.join("\n"));
-    (!lines.is_empty()).then(|| sum[..8].iter().map(|byte| format!("{byte:02x}")).collect())
+    (!lines.is_empty()).then(|| hex::encode(&sum[..8]))
 }
 
 #[cfg(test)]

@@ -249,7 +249,7 @@ pub fn new_key() -> Result<KeyPair, rcgen::Error> {
 /// at the start of the key identifier of our certificates.
 pub fn fingerprint(public_key_info: &[u8]) -> String {
     let hash = Sha256::digest(public_key_info);
-    hash[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&hash[..8])
 }
 
 fn name(common: &str) -> DistinguishedName {

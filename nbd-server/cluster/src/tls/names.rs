@@ -18,7 +18,7 @@ pub fn dns_name(node: &str) -> String {
     if plain && !node.to_ascii_lowercase().ends_with(HEX) {
         return node.to_owned();
     }
-    let digits: String = node.bytes().map(|byte| format!("{byte:02x}")).collect();
+    let digits = hex::encode(node);
     // A DNS label has at most 63 characters. Each label starts with a letter, so that it is not
     // read as a number.
     let mut name = String::new();

@@ -10,7 +10,7 @@ use super::*;
 /// Dials a peer, and redials whenever the connection ends.
 pub(super) async fn dial(peers: Rc<Peers>, peer: usize) {
     let link = &peers.links[peer];
-    let mut pace = Pace::new(peer);
+    let mut pace = Pace::new();
     let lease = || Duration::from_millis(peers.cx.config().policy.lease_ms.into());
     // Without a majority or a Primary, the service may be waiting for this connection.
     let hasten = |pause: Duration| {

@@ -68,7 +68,7 @@ impl Peers {
     /// Records a failed checksum, also for the next report to the peer.
     pub(super) fn note_damage(&self, peer: usize, ends: Ends) {
         let mut found = self.links[peer].found_damage.borrow_mut();
-        let (at, id) = (ends.own, getrandom::u32().unwrap_or(0));
+        let (at, id) = (ends.own, fastrand::u32(..));
         found.insert(0, (Damage { at, id }, Instant::now()));
         found.truncate(REPORTS_MAX);
         self.blame(peer, ends.peer);

@@ -20,17 +20,13 @@ pub(super) struct Pace {
     next: Duration,
     /// When the last connection that had lasted was lost.
     lost_at: Option<Instant>,
-    random: u64,
 }
 
 impl Pace {
-    pub(super) fn new(salt: usize) -> Self {
-        // Without a random seed, the only loss is that nodes may retry in step.
-        let random = getrandom::u64().unwrap_or(salt as u64) | 1;
+    pub(super) fn new() -> Self {
         Self {
             next: BACKOFF_MIN,
             lost_at: None,
-            random,
         }
     }
 
@@ -56,12 +52,7 @@ impl Pace {
     pub(super) fn next_pause(&mut self, now: Instant, lease: Duration) -> Duration {
         let pause = self.next.min(self.longest_pause(now, lease));
         self.next = 2 * pause;
-        // xorshift64
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 7;
-        self.random ^= self.random << 17;
-        let percent = 75 + u32::try_from(self.random % 51).unwrap_or(0);
-        pause * percent / 100
+        pause * fastrand::u32(75..=125) / 100
     }
 }
 
@@ -73,7 +64,7 @@ mod tests {
 
     #[test]
     fn pauses_are_short_for_one_lease_after_a_loss_and_grow_afterwards() {
-        let (mut pace, lost_at) = (Pace::new(0), Instant::now());
+        let (mut pace, lost_at) = (Pace::new(), Instant::now());
         pace.on_lost(lost_at, LEASE / 2);
         let mut now = lost_at;
         while now < lost_at + LEASE {
@@ -87,7 +78,7 @@ mod tests {
 
     #[test]
     fn a_peer_that_closes_each_connection_at_once_is_dialled_slowly() {
-        let (mut pace, now) = (Pace::new(0), Instant::now());
+        let (mut pace, now) = (Pace::new(), Instant::now());
         let pauses = [(); 6].map(|()| {
             pace.on_lost(now, Duration::from_millis(2));
             pace.next_pause(now, LEASE)
@@ -97,7 +88,7 @@ mod tests {
 
     #[test]
     fn pauses_double_within_their_jitter_and_no_lease_makes_them_longer_than_the_limit() {
-        let (mut pace, now) = (Pace::new(0), Instant::now());
+        let (mut pace, now) = (Pace::new(), Instant::now());
         for _ in 0..20 {
             pace.on_lost(now, LASTED_MIN);
             for ms in [50, 100, 200, 400, 800, 1000, 1000] {

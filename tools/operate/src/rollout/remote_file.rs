@@ -96,13 +96,7 @@ impl RemoteFile {
         if self.bytes.as_deref() == Some(bytes) {
             return Ok(());
         }
-        let sum = |bytes: &[u8]| {
-            String::from_iter(
-                Sha256::digest(bytes)
-                    .iter()
-                    .map(|byte| format!("{byte:02x}")),
-            )
-        };
+        let sum = |bytes: &[u8]| hex::encode(Sha256::digest(bytes));
         let (file, old, new) = (
             word(&self.path),
             sum(self.bytes.as_deref().unwrap_or_default()),

@@ -70,10 +70,7 @@ fn digest(job: &Job<'_>) -> Result<String, Failure> {
     let table: toml::Table = text.parse().unwrap_or_default();
     let mut value = serde_json::to_value(table).unwrap_or_default();
     value.sort_all_objects();
-    let sum = Sha256::digest(value.to_string());
-    Ok(String::from_iter(
-        sum.iter().map(|byte| format!("{byte:02x}")),
-    ))
+    Ok(hex::encode(Sha256::digest(value.to_string())))
 }
 
 /// Reloads `repld`, unless the file was edited after the plan.

@@ -141,7 +141,7 @@ impl Repository {
                 Err(_) if !self.packs(stop)?.contains(id) => continue,
                 Err(why) => return Err(why),
             };
-            if String::from_iter(sum.iter().map(|byte| format!("{byte:02x}"))) != id {
+            if hex::encode(sum) != id {
                 return Ok(Some(Damage(format!("Pack ID does not match, want {id}"))));
             }
         }

@@ -21,11 +21,6 @@ const BODY_BYTES_MAX: u64 = 32 << 20;
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(300);
 const NOT_FOUND: u16 = 404;
 
-/// Returns `text` as one part of a path or a query.
-pub(super) fn escaped(text: &str) -> String {
-    String::from_iter(form_urlencoded::byte_serialize(text.as_bytes())).replace('+', "%20")
-}
-
 /// Returns the status, and the connection at the start of the body.
 fn exchange(
     method: &str,
@@ -96,7 +91,7 @@ pub(super) fn inspect<T: DeserializeOwned>(kind: &str, name: &str) -> Result<Opt
     } else {
         ""
     };
-    let path = format!("/{kind}s/{}{end}", escaped(name));
+    let path = format!("/{kind}s/{}{end}", crate::percent_encoded(name));
     match exchange("GET", &path, "", ANSWER_TIMEOUT).map_err(no_answer)? {
         (NOT_FOUND, _) => Ok(None),
         answer => parse(accepted(answer)?).map(Some),
@@ -111,7 +106,7 @@ pub(super) fn ids(path: &str) -> Result<Vec<String>, String> {
 
 /// Returns the digests of an image's manifests. Only the containerd store has any.
 pub(super) fn manifests(image: &str) -> Result<Vec<String>, String> {
-    let path = format!("/images/{}/json?manifests=1", escaped(image));
+    let path = format!("/images/{}/json?manifests=1", crate::percent_encoded(image));
     Ok(texts(&parse::<Value>(stream(&path)?)?["Manifests"], "ID"))
 }
 
@@ -121,7 +116,7 @@ pub(super) fn post(path: &str, body: Option<&Value>) -> Result<(), String> {
 }
 
 pub(super) fn delete(kind: &str, name: &str) -> Result<(), String> {
-    let path = format!("/{kind}s/{}", escaped(name));
+    let path = format!("/{kind}s/{}", crate::percent_encoded(name));
     accepted(exchange("DELETE", &path, "", CHANGE_TIMEOUT).map_err(no_answer)?).map(drop)
 }
 
@@ -143,7 +138,7 @@ impl Events {
     pub(super) fn open(filters: &Value) -> Result<Self, String> {
         let stream = stream(&format!(
             "/events?filters={}",
-            escaped(&filters.to_string())
+            crate::percent_encoded(&filters.to_string())
         ))?;
         Ok(Self {
             stream,

@@ -68,7 +68,7 @@ impl Project {
 
     /// Returns the project's containers on this host, the oldest first.
     fn containers(&self) -> Result<Vec<Container>, String> {
-        let filters = api::escaped(&json!({"label": [self.label()]}).to_string());
+        let filters = crate::percent_encoded(&json!({"label": [self.label()]}).to_string());
         let ids = api::ids(&format!("/containers/json?all=1&filters={filters}"))?;
         let mut all = Engine::Docker.described(&ids)?;
         all.retain(|container| Self::of(container).is_some());

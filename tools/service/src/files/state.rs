@@ -33,12 +33,7 @@ pub(crate) struct Sum(pub(crate) String);
 
 impl Sum {
     pub(crate) fn of(bytes: impl AsRef<[u8]>) -> Self {
-        Self(
-            Sha256::digest(bytes)
-                .iter()
-                .map(|byte| format!("{byte:02x}"))
-                .collect(),
-        )
+        Self(hex::encode(Sha256::digest(bytes)))
     }
 }
 

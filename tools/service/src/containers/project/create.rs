@@ -193,7 +193,7 @@ fn rename(container: &Container, name: &str) -> Result<(), String> {
         &format!(
             "/containers/{}/rename?name={}",
             container.id,
-            api::escaped(name)
+            crate::percent_encoded(name)
         ),
         None,
     )
@@ -257,13 +257,16 @@ fn copy(part: &Part, tag: &str, image: &str, image_label: Option<String>) -> Res
         request["NetworkingConfig"] = json!({"EndpointsConfig": {*network: settings}});
     }
     api::post(
-        &format!("/containers/create?name={}", api::escaped(&part.name)),
+        &format!(
+            "/containers/create?name={}",
+            crate::percent_encoded(&part.name)
+        ),
         Some(&request),
     )?;
     let connected = further.into_iter().try_for_each(|(network, settings)| {
         let request = json!({"Container": part.name, "EndpointConfig": settings});
         api::post(
-            &format!("/networks/{}/connect", api::escaped(network)),
+            &format!("/networks/{}/connect", crate::percent_encoded(network)),
             Some(&request),
         )
     });

@@ -45,7 +45,7 @@ impl Row {
     }
 
     pub(super) fn set(&mut self, name: &str, value: &str) {
-        let value = encode(value);
+        let value = crate::percent_encoded(value);
         if let Some(place) = self.element(name) {
             self.xml.replace_range(place, &value);
         } else if let Some(end) = self.xml.rfind("</variables>") {
@@ -84,23 +84,7 @@ impl Row {
 
 /// Undoes the server's percent-encoding.
 pub(super) fn decode(text: &str) -> String {
-    let mut pieces = text.split('%');
-    let mut bytes = Vec::from(pieces.next().unwrap_or_default());
-    for piece in pieces {
-        let (byte, rest) = match piece.get(..2).map(|hex| u8::from_str_radix(hex, 16)) {
-            Some(Ok(byte)) => (byte, &piece[2..]),
-            _ => (b'%', piece),
-        };
-        bytes.push(byte);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
-}
-
-fn encode(text: &str) -> String {
-    let code = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    text.bytes().map(code).collect()
+    percent_encoding::percent_decode_str(text)
+        .decode_utf8_lossy()
+        .into_owned()
 }
