@@ -136,7 +136,9 @@ pub enum TakeRefusal {
     #[error("another client writes to the volume: stop it, or use --take-over")]
     Written,
     /// The connection to adopt has ended, or may not write (W11). Only the driver knows it.
-    #[error("the connection has ended, is read-only, or shares its volume with other writers")]
+    #[error(
+        "the connection has ended, is read-only, is one of several, or the volume has multi_writer"
+    )]
     NoClient,
     /// All lease numbers are used up.
     #[error("the resource has used up its write lease numbers")]

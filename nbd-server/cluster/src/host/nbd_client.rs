@@ -123,14 +123,12 @@ impl Client {
     }
 
     /// Whether the client has asked for nothing that a holder would defeat: the device is writable,
-    /// and has one connection and no time-out.
+    /// and has no time-out.
     pub fn suits_holder(&self, setup: &Setup) -> bool {
         let block = setup.block();
-        // The kernel makes one queue for each connection, but does not show the time-out.
-        let connections = fs::read_dir(block.join("mq")).map_or(0, Iterator::count);
+        // The kernel does not show the time-out.
         let table = lossy::read(TABLE_FILE).unwrap_or_default();
-        connections == 1
-            && lossy::read(block.join("ro")).is_ok_and(|ro| ro.trim() == "0")
+        lossy::read(block.join("ro")).is_ok_and(|ro| ro.trim() == "0")
             && !has_timeout(&self.arguments, &table, &setup.name)
     }
 

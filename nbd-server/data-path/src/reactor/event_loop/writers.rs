@@ -169,10 +169,16 @@ impl<C: Core> Server<C> {
         let key = self.clients.find(is_meant).ok_or(TakeRefusal::NoClient)?;
         let found = self.clients.get(key).map(|c| (c.access(), c.writer()));
         let (access, adopted) = found.ok_or(TakeRefusal::NoClient)?;
+        let connections_of = |id: &ClientId| {
+            let open = self.clients.iter().filter(|(_, c)| c.is_open());
+            open.filter(|(_, c)| c.access().is_of(id)).count()
+        };
         match access {
+            Access::Reader(id) | Access::Writer(id) if connections_of(&id) > 1 => {
+                return Err(TakeRefusal::NoClient);
+            }
             Access::Exempt if adopted.is_some() => {}
-            Access::Writer(_) if self.plain_writers(volume).count() == 1 => {}
-            Access::Writer(_) => return Err(TakeRefusal::Written),
+            Access::Writer(_) => {}
             Access::Reader(id) if self.decide(volume, &id) == Decision::Begin => {
                 self.end_plain_writer(volume, Some(key));
             }
