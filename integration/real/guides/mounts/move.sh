@@ -12,7 +12,7 @@ say "a failed and an interrupted mount"
 refused pbx-b "mount.replicator:" "mount -o no-such-option /srv/pbx"
 is_released pbx-b || die "a failed mount has left something behind"
 for seconds in 0.05 0.1 0.2 0.4 0.8; do
-    on pbx-b "timeout -s INT $seconds mount /srv/pbx; while pgrep -f ^/sbin/mount.replicator; do sleep 0.1; done; umount /srv/pbx" >> "$T/commands.log" 2>&1 || :
+    on pbx-b "timeout -s INT $seconds mount /srv/pbx; while pgrep -f '^[/a-z]*mount.replicator'; do sleep 0.1; done; umount /srv/pbx" >> "$T/commands.log" 2>&1 || :
     is_released pbx-b || die "a mount that was interrupted after $seconds s has left something behind"
 done
 
