@@ -29,8 +29,11 @@ acknowledge() {
 }
 recoveries() { for n in pbx-a pbx-b; do on $n "cat /var/log/postgresql/*.log"; done | grep -c "automatic recovery in progress" || :; }
 move() {
-    run "$host" "systemctl stop var-lib-postgresql.mount"
-    ! uses_nbd_client "$host" || run "$host" "nbd-client -d /dev/nbd0 && replctl demote"
+    if uses_nbd_client "$host"; then
+        run "$host" "systemctl stop $unit && umount /var/lib/postgresql && nbd-client -d /dev/nbd0 && replctl demote"
+    else
+        run "$host" "systemctl stop var-lib-postgresql.mount"
+    fi
     serve_on "$1" && load && acknowledge
 }
 

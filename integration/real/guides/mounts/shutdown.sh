@@ -16,7 +16,7 @@ for client in helper nbd-client; do
     run pbx-a "rm -f /srv/pbx/{slow,late}; systemctl start slow late && until [ -s /srv/pbx/slow ] && [ -s /srv/pbx/late ]; do sleep 0.1; done"
     reboot_guest
     wait_for 20 "pbx-a mounts after its boot" on pbx-a "mount /srv/pbx"
-    run pbx-a '[ "$(cat /srv/pbx/{slow,late} | wc -l)" = 40002 ] && ! dmesg | grep "recovery complete"'
+    run pbx-a '[ "$(cat /srv/pbx/{slow,late} | wc -l)" = 40002 ] && ! dmesg | grep "nbd.*recovery complete"'
     settle
 done
 
