@@ -3,14 +3,13 @@
 //! That service hides the stores from udev. The daemon's sandbox cannot write udev's rules, so the
 //! daemon only creates the file for which `replicator-hide@.path` waits.
 
-use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-use repl_cluster::config::DEFAULT_FILE;
 use repl_cluster::host::ticks::tick;
 
 use crate::control::common::Context;
+use crate::control::common::path_units::flag_file;
 
 /// How often to poll for changes that send no notification.
 const TICK: Duration = Duration::from_secs(5);
@@ -35,11 +34,4 @@ pub(super) async fn run(cx: Rc<Context>) {
             () = tick(TICK) => {}
         }
     }
-}
-
-/// Returns the file for which a path unit waits, or `None` for a config that no unit reads.
-pub(super) fn flag_file(config: &Path, name: &str) -> Option<PathBuf> {
-    let has_units = config.parent() == Path::new(DEFAULT_FILE).parent();
-    let instance = config.file_stem().filter(|_| has_units)?.display();
-    Some(format!("/run/replicator/{instance}.{name}").into())
 }

@@ -13,8 +13,8 @@ use repl_cluster::host::send_queues::SocketId;
 use repl_cluster::node::attached::plain;
 
 use crate::control::common::Context;
+use crate::control::common::path_units::flag_file;
 use crate::control::runtime::{self, Socket};
-use crate::control::store_changes::flag_file;
 
 /// How long the search for its process may delay a client.
 const SEARCH_LIMIT: Duration = Duration::from_secs(2);
