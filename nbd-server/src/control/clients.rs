@@ -329,9 +329,10 @@ impl Clients {
                     primary.name
                 )
             }
+            // `nbd-client` shows only the first 100 bytes or so.
             None => format!(
-                "{me} is not Primary of {resource}, and knows of no Primary; unless a cluster manager \
-                 promotes a node, run replctl promote"
+                "{me} is not Primary of {resource}: run replctl promote, unless a cluster manager \
+                 promotes a node"
             ),
         })
     }

@@ -24,6 +24,12 @@ is_released pbx-b || die "the last umount has left something behind"
 say "a role that the admin has taken stays"
 run pbx-c "replctl promote && mount /srv/pbx && umount /srv/pbx && replctl status --verbose | head -n 1 | grep Primary && replctl demote"
 
+say "a device of nbd-client outlasts a mount of the helper"
+run pbx-a "set -e; $(readme 3 1,2); modprobe nbd; systemctl start nbd@nbd0; until [ -e /dev/replicator/pbx/data ]; do sleep 0.1; done"
+run pbx-a "mount /srv/pbx && umount /srv/pbx && nbd-client -c /dev/nbd0 && replctl detach /dev/nbd0 2>&1 | grep 'systemctl stop nbd@nbd0'"
+run pbx-a "systemctl stop nbd@nbd0 && replctl demote && rm /etc/nbdtab"
+is_released pbx-a || die "nbd-client has left something behind"
+
 say "a unit pulls the mount in"
 run pbx-a "printf '[Unit]\nRequiresMountsFor=/srv/pbx\n[Service]\nExecStart=/bin/sh -c \"exec sleep infinity >> /srv/pbx/open\"\n' > /etc/systemd/system/user.service &&
     systemctl daemon-reload && systemctl start user && systemctl stop srv-pbx.mount && ! systemctl is-active user"

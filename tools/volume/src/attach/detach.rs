@@ -81,11 +81,24 @@ pub fn detach(args: &DetachArgs) -> Result<(), Failure> {
             )),
             None => remove_device(&state, method, args.force),
         };
-        let Err(failure) = tried else { return Ok(()) };
+        let Err(failure) = tried else {
+            warn_of_active_unit(&device);
+            return Ok(());
+        };
         if Instant::now() + PAUSE >= deadline {
             return Err(failure);
         }
         sleep(PAUSE);
+    }
+}
+
+/// `nbd@.service` does not notice the end of its device, so its next start would do nothing.
+fn warn_of_active_unit(device: &Path) {
+    let unit = format!("nbd@{}", device.file_name().unwrap_or_default().display());
+    // systemd has this link while a unit is active. Reading it cannot delay a failover.
+    let link = format!("/run/systemd/units/invocation:{unit}.service");
+    if Path::new(&link).is_symlink() {
+        eprintln!("replctl: {unit} still counts as active: run systemctl stop {unit}");
     }
 }
 

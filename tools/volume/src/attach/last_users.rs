@@ -24,6 +24,8 @@ use super::{DetachArgs, block, lease, nbd_device};
 
 const UNIT: &str = "replicator-unmount.service";
 const PAUSE: Duration = Duration::from_millis(250);
+/// The pause while other units stop, which can take minutes. Each look starts `systemctl`.
+const SLOW_PAUSE: Duration = Duration::from_secs(1);
 /// The time between the signals to a user that no unit stops, and after the last of them.
 const GRACE: Duration = Duration::from_secs(10);
 /// How long one attempt to unmount is awaited. It goes on while it writes the cache out.
@@ -51,7 +53,7 @@ pub fn await_last_users() -> Result<(), Failure> {
     while !left.is_empty() {
         let (is_last, used) = (is_only_job(), used());
         left.retain_mut(|device| used.contains(&device.path) && device.advance(is_last));
-        sleep(PAUSE);
+        sleep(if is_last { PAUSE } else { SLOW_PAUSE });
     }
     Ok(())
 }

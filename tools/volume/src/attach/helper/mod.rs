@@ -27,7 +27,7 @@ use repl_cluster::config::{Config, Node};
 use repl_cluster::node::attached::MOUNT_ROLE_FILE;
 
 use super::lock::Lock;
-use super::state::State;
+use super::state::{Mark, State};
 use super::{AttachArgs, DetachArgs, block, lease, server};
 use line::Line;
 
@@ -96,7 +96,14 @@ fn mount(line: &Line) -> Result<(), Failure> {
     let is_interrupted = signals::termination_flag().map_err(|error| failed!("{error}"))?;
     take(line, &config, &node, &|| {
         is_interrupted.load(Ordering::Relaxed)
-    })
+    })?;
+    if let Some(why) = super::why_fuse() {
+        eprintln!(
+            "mount.replicator: warning: this mount uses nbdfuse, and fails if repld restarts, \
+             because {why}"
+        );
+    }
+    Ok(())
 }
 
 /// Mounts a volume for `protect`, which is taking the service from `auto-failover`, or has not given
@@ -257,7 +264,8 @@ fn unmount(args: &[OsString]) -> Result<(), Failure> {
         return Ok(());
     };
     let device = state.device();
-    if !block::mounts(device).is_empty() {
+    // A device of `nbd-client` was there before the mount, and its unit relies on it.
+    if !block::mounts(device).is_empty() || state.has(Mark::Adopted) {
         return Ok(());
     }
     let is_lazy = args.iter().any(|arg| arg == "-l");
