@@ -1,7 +1,7 @@
 //! Fuzzes the requests and responses on the admin socket.
 
-use repl_cluster::admin::{LINE_BYTES_MAX, LineBuffer, LineError, Status, changes, to_line};
 use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::admin::{LINE_BYTES_MAX, LineBuffer, LineError, Status, changes, to_line};
 
 /// Splits `input` into lines, feeding it in chunks of `step` bytes.
 fn lines(input: &[u8], step: usize) -> Result<Vec<Vec<u8>>, LineError> {

@@ -101,6 +101,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         write_leases: Some(crate::write_leases()),
     };
     let reserve = Fence {
+        vote: None,
         token: 0,
         epoch: Epoch(0),
         incarnation: Incarnation(1),

@@ -1,8 +1,8 @@
 //! Fuzzes the client's side of the NBD handshake.
 
-use repl_cluster::nbd_client::{ClientError, ExportDetails, Handshake, HandshakeEvent};
 use data_path::nbd::protocol::PAYLOAD_BYTES_MAX;
 use data_path::nbd::{Export, ExportTable, Limits, Session};
+use repl_cluster::nbd_client::{ClientError, ExportDetails, Handshake, HandshakeEvent};
 
 /// Feeds `input` to a client in chunks of `step` bytes. If the export opens, returns the bytes
 /// consumed and the export's details.

@@ -1,8 +1,8 @@
 //! Fuzzes the client's parser for NBD replies.
 
-use repl_cluster::nbd_client::{ClientError, ClientRequest, Completion, Pipeline};
 use data_path::nbd::protocol::{Cookie, NbdError};
 use data_path::nbd::simple_reply;
+use repl_cluster::nbd_client::{ClientError, ClientRequest, Completion, Pipeline};
 
 /// The requests in flight. A request's cookie is its index.
 const REQUESTS: [ClientRequest<'static>; 5] = [

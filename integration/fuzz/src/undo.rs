@@ -3,15 +3,14 @@
 //! The pieces of an input are the header, one point of the recent ring, and the indexes of that
 //! ring's chunks.
 
-use replicator::undo::driver::*;
-use replicator::undo::catalogue::Catalogue;
-use replicator::undo::files::{NodeFile, NodeFiles};
-use replicator::undo::geometry::FILE_BYTES_MIN;
-use replicator::undo::image::Image;
 use replicator::io::DiskError;
 use replicator::meta::superblock::{COPIES, copy_offset};
 use replicator::recover::BlockRead;
 use replicator::types::*;
+use replicator::undo::catalogue::Catalogue;
+use replicator::undo::files::{NodeFile, NodeFiles};
+use replicator::undo::geometry::FILE_BYTES_MIN;
+use replicator::undo::image::Image;
 
 use crate::sums::Disk;
 
