@@ -149,12 +149,10 @@ first_boot() {
     mark
     kill -KILL "${daemon[pbx-b]}" "${daemon[pbx-c]}"
     within 20 logged $failover "stopping the service"
-    within 20 is_state asterisk.service deactivating
-    sleep 3
-    is_state asterisk.service deactivating && mountpoint -q /srv/pbx || fail "without the disk its units have stopped: $(units)"
+    within 30 is_state srv-pbx.mount inactive
     for n in pbx-b pbx-c; do by_hand $n; done
     serves 60
-    say "majority lost: the target hangs in stopping, as the disk does; up again when the majority is back, and nothing is lost"
+    say "majority lost: the target is killed and unmounted; up again when the majority is back, with all that was acknowledged"
 
     within 30 settled pbx-a
     # Hang another disk with dirty data, so that any sync blocks. The reset must work nevertheless.
