@@ -8,7 +8,7 @@ has_own_kernel() { [ -d "$T/$1/share" ]; }
 # give_own_kernel NAME: for a host that is still off
 give_own_kernel() {
     local cable
-    (. "$here/guest.sh" && need_guest) || exit
+    (. "$here/guest.sh" && need_guest && choose_kernel) || exit
     mkdir -p "$T/$1/share/jobs"
     truncate -s 8G "$T/$1/root.disk" && mkfs.ext4 -q "$T/$1/root.disk" || die "mkfs.ext4"
     for cable in 0 1; do
