@@ -239,3 +239,6 @@ start_hosts() {
         run "pbx-$i" "mkdir -p /var/lib/replicator && mount /dev/ubd$i /var/lib/replicator"
     done
 }
+
+# Reads the output of init, and prints the command for the next host. A guest has no awk.
+init_for_next() { sed -n '/ init .*--secret/h; /asks for the secret/{s/.* /echo /; G; s/\n/ |/p}' | grep .; }

@@ -7,8 +7,8 @@ say "three hosts, each with systemd $(systemctl --version | sed -n '1s/ (.*//; 1
 for n in pbx-a pbx-b pbx-c; do
     page $n three-1 1
     # The first host prints the command for the other hosts.
-    init=${again:-$(block three-1 2)}
-    again=$(run $n "$init" | awk '/--secret/ { line = $0 } /asks for the secret/ { print "echo " $NF " |" line }' | grep .) || fail "$n does not print the command for the others"
+    said=$(run $n "${again:-$(block three-1 2)}") || exit
+    again=${again:-$(init_for_next <<< "$said")} || fail "$n does not print the command for the others"
     [ "$(on $n "systemctl is-active repld@pbx; systemctl is-enabled repld@pbx" | paste -sd' ')" = "active enabled" ] || fail "repld is not started on $n"
     say "$n: the package is installed, the node is started"
 done

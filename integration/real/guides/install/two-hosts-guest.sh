@@ -8,7 +8,8 @@ page pbx-c two-1
 [ "$(on pbx-c "ps -o uid= -C repl-witness")" -gt 0 ] || fail "the witness runs as root"
 for n in pbx-a pbx-b; do
     page $n two-2 1
-    again=$(run $n "${again:-$(block two-2 2)}" | awk '/--secret/ { line = $0 } /asks for the secret/ { print "echo " $NF " |" line }' | grep .) || fail "$n does not print the command for the other host"
+    said=$(run $n "${again:-$(block two-2 2)}") || exit
+    again=${again:-$(init_for_next <<< "$said")} || fail "$n does not print the command for the other host"
     say "$n: the package is installed, the node is started"
 done
 # A host without free memory would otherwise drop the code, and lose its lease.
