@@ -47,7 +47,8 @@ protect_site() {
     expect init-a pbx-a "init pbx --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --repl-witness pbx-w=203.0.113.5 --volume data=512MiB --start" \
         "^pbx-a is set up.*--secret.*replctl protect.*Only for a plain disk.*mkfs.ext4"
     await unused-alone pbx-a status "^pbx is not in use.*waits for pbx-b.*replctl init"
-    expect init-b pbx-b "$(grep -o 'init .* --secret.*' "$T/screen-init-a.log") <<< $(on pbx-a 'tail -n 1 /etc/replicator/pbx.secret')" "^pbx-b is set up.*replctl status"
+    on pbx-a "tail -n 1 /etc/replicator/pbx.secret" | run pbx-b "cat > /run/pasted" || exit
+    expect init-b pbx-b "$(grep -o 'init .* --secret.*' "$T/screen-init-a.log") < /run/pasted" "^pbx-b is set up.*replctl status"
     lacks "secret|mkfs|repl-witness add"
     on pbx-a "replctl certs witness" | run pbx-w "repl-witness add" || exit
     await unused pbx-a status "^pbx is not in use: it is new [^[]*.no-primary. on pbx-a.*replctl protect.*replctl promote $"
