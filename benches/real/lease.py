@@ -122,7 +122,6 @@ def report(directory: Path) -> None:
         "restarts on the same host": len(serving) - 1 - moves,
         "stops for a lost lease or role": len(hosts_that_logged("the lease was not renewed")),
         "demotions for a slow disk": len(hosts_that_logged("for this node's disks: demoting")),
-        "early starts": len(hosts_that_logged("starting the service early")),
         "interruptions": len(gaps),
         "seconds in interruptions": round(sum(until - since for since, until in gaps), 1),
         "longest silence in s": round(max(until - since for since, until in pairwise(times)), 2),

@@ -379,10 +379,7 @@ fn open_core(
     }
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).map_err(|error| format!("cannot get random numbers: {error}"))?;
-    let supervised = replicator::event::Event::Supervised {
-        starts_early: config.failover.as_ref().is_some_and(|f| f.early),
-        promotes: config.failover.is_some(),
-    };
+    let supervised = replicator::event::Event::Supervised(config.failover.is_some());
     let setting = replicator::event::Event::ContinueAlone(config.continues_alone);
     let events = vec![supervised, setting];
     Ok(launch::open_replica(

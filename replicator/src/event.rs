@@ -12,16 +12,9 @@ use crate::write_lease::{Claim, WriterId};
 pub enum Event<'a, B> {
     /// News from a plain client, a peer, a disk or an operator.
     Io(Input<'a, B>),
-    /// How this host promotes its node. The driver passes it before the first turn.
-    Supervised {
-        /// Whether local clients may use the volumes while the lease of a lost Primary runs out
-        /// (E1). The host guarantees that their work has no effect outside it until this node is
-        /// Primary.
-        starts_early: bool,
-        /// Whether a program promotes the nodes, so that refusals must advise `replctl move` in
-        /// place of a demotion.
-        promotes: bool,
-    },
+    /// Whether a program promotes the nodes, so that refusals must advise `replctl move` in place of
+    /// a demotion.
+    Supervised(bool),
     /// Whether a service on this host may reach other hosts for as long as the lease lasts. No
     /// demotion then releases the lease (L3). The driver passes `true` before that service attaches,
     /// and again after each start.

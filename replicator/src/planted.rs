@@ -75,9 +75,6 @@ bugs! {
         LargeWriteOvertakes,
         /// A small write is admitted at once, and overtakes the parked writes of its volume.
         SmallWriteOvertakes,
-        /// Early writes are admitted independently, each as soon as possible, and so out of order
-        /// (E3).
-        EarlyWritesOvertake,
         /// After a promotion, the overlay is rebuilt in the wrong order, so older data hides newer
         /// data.
         OverlayBackwards,
@@ -102,10 +99,6 @@ bugs! {
         LeasesNotResynced,
         /// The superblock keeps the table of write leases that the node was created with (W1).
         LeasesForgotten,
-        /// The lease record of an early start follows the buffered writes (W8).
-        EarlyLeaseBehindWrites,
-        /// The lease of an early start is active from its first record on (W8).
-        EarlyLeaseActiveAtOnce,
         /// A write lease outlasts the shrinking or removal of its volume (W7).
         ShrinkKeepsLease,
     }
@@ -243,10 +236,6 @@ bugs! {
         MapForgetsUnapplied,
         /// The lease is counted from the arrival of a heartbeat's reply, not from its sending (L1).
         LeaseFromReceipt,
-        /// Early clients stay connected even if the promotion changed the log (E3).
-        EarlyLogUnchecked,
-        /// In an early phase, reads do not see the early writes that are kept in memory (E2).
-        EarlyWritesHidden,
     }
     6 {
         /// Recovery accepts a batch with an intact header without verifying its payload.

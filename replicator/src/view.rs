@@ -230,9 +230,6 @@ pub struct View {
     pub notice: Sentence,
     /// Whether exports serve: this node is Primary and its epoch record is committed.
     pub serving: bool,
-    /// Set if local clients are being served before this node's promotion, or if their writes were
-    /// committed after it.
-    pub early: Option<EarlyView>,
     /// The newest record admitted here.
     pub admitted: Seq,
     /// The last record of the log's durable prefix on this node.
@@ -329,23 +326,7 @@ pub struct Acknowledged {
     pub by: [Option<Seq>; NODES_MAX],
 }
 
-/// Clients that are served before this node is Primary (protocol E1).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct EarlyView {
-    /// When the early phase began. A different time means a new phase, and the clients of the
-    /// previous phase were dropped.
-    pub since: Time,
-    /// Whether this node is now Primary and all early writes are committed.
-    pub committed: bool,
-}
-
-impl View {
-    /// Whether clients of this host may open exports although this node does not serve yet.
-    #[must_use]
-    pub fn serves_early(&self) -> bool {
-        self.early.is_some_and(|early| !early.committed)
-    }
-}
+impl View {}
 
 /// A range of blocks that is out of date in the store, because unapplied records change it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

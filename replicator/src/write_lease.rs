@@ -116,7 +116,7 @@ pub enum TakeRefusal {
     /// The resource's feature level is below [`WRITE_LEASE_LEVEL`].
     #[error("the resource has no write leases yet: update all nodes, then run replctl upgrade")]
     Level,
-    /// This node neither serves as Primary nor is in an early phase.
+    /// This node does not serve as Primary.
     #[error("this node is not a serving Primary")]
     NotServing,
     /// There is no such volume.
@@ -171,8 +171,6 @@ pub struct LeaseView {
     pub owner: Option<NodeId>,
     /// Whether the owner is connected to this node.
     pub is_connected: bool,
-    /// Whether the lease belongs to an early start whose writes are not committed yet.
-    pub is_provisional: bool,
     /// Whether the lease belongs to an unfinished rewind.
     pub is_rewinding: bool,
     /// The committed epoch record of this node's term, if the term has accepted the claim.

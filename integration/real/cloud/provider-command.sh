@@ -1,5 +1,5 @@
 #!/bin/bash
-# Tests `provider` under [failover] with an early command, as the included phone system has it. The
+# Tests `provider` under [failover] with a command, as the included phone system has it. The
 # provider is a file.
 . "$(dirname "$0")/../lib.sh"
 need flock

@@ -203,59 +203,6 @@ restart_all() {
     promote pbx-a
     within 30 settled pbx-a
 }
-# start_early WORD: freezes the Primary, and returns when pbx-b's early command has written the word
-# to its device
-start_early() {
-    rm -f /run/wrote /run/told
-    echo "$1" > /run/word
-    $share/replctl --config $config --node pbx-b auto-failover >> /run/auto-failover.log 2>&1 &
-    failover=$!
-    within 30 grep -q "watching node" /run/auto-failover.log
-    kill -STOP "${pid[pbx-a]}"
-    within 30 test -s /run/wrote
-    [ "$(cat /run/wrote)" = early ] || fail "the command was not started early"
-}
-stop_failover() {
-    kill $failover
-    wait $failover
-    : > /run/auto-failover.log
-    does 0 pbx-b detach --force --timeout 60 /dev/nbd0
-}
-first_word() { nbdcopy "nbd+unix:///raw?socket=/run/$1/nbd.sock" - | head -c 4 | tr -d '\0'; }
-refuses_writes() { ! put nbd0; }
-cat > /run/serve << END
-#!/bin/bash
-$share/replctl --config $config --node pbx-b attach --timeout 60 raw /dev/nbd0 || exit
-dd if=/run/word of=/dev/nbd0 bs=4k conv=sync,nocreat oflag=direct status=none || exit
-echo "\${REPLICATOR_EARLY:+early}" > /run/wrote
-head -n 1 > /run/told
-exec sleep infinity
-END
-chmod 755 /run/serve
-cp $config /run/plain.toml
-printf 'lease_ms = 15000\n[failover]\ncommand = "/run/serve"\nearly = true\n' >> $config
-restart_all
-
-start_early lost
-exec 5< /dev/nbd0
-kill -CONT "${pid[pbx-a]}"
-within 30 refuses_writes
-within 10 no_holder nbd0
-exec 5<&-
-[ -z "$(first_word pbx-a)" ] || fail "the write of a dropped early start has landed"
-stop_failover
-say "the device fails: its early start was dropped"
-
-start_early kept
-within 30 grep -qs primary /run/told
-kill -CONT "${pid[pbx-a]}"
-within 30 settled pbx-b
-restart pbx-b
-[ "$(first_word pbx-b)" = kept ] || fail "the write of a committed early start is lost"
-must put nbd0
-stop_failover
-say "the device of a committed early start reconnects"
-cp /run/plain.toml $config
 restart_all
 
 attached pbx-a

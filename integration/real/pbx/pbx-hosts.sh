@@ -35,8 +35,7 @@ install_pbx() {
         # The volume data is that of install.md. pbx-setup.sh tests the steps that add the rest to a
         # running cluster.
         DATA_DIR=$T/%n/data print_config 128MiB data=512MiB
-        # No early start under Pacemaker, which cannot signal the promotion to a running service.
-        said toml volumes | sed "s/256GiB/128MiB/; ${pacemaker:+/^early = /d}"
+        said toml volumes | sed "s/256GiB/128MiB/"
         volume_lines probe 4MiB
         printf '\n[policy]\nmemory = "96MiB"\n%s\n\n[tls]\ninsecure = true\n' "$timeouts"
     } > "$config"

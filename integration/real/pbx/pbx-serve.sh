@@ -1,6 +1,6 @@
 #!/bin/bash
-# Starts tools/pbx/serve early on one host, with the real servers and directories as volumes.
-# Checks that the database is closed until the promotion, and that a failed step ends the service.
+# Starts tools/pbx/serve on one host, with the real servers and directories as volumes.
+# Checks that it is closed to other accounts, and that a failed step ends the service.
 if [ -z "${PBX_SERVE_INSIDE:-}" ] && unshare --net --mount --pid --fork true 2> /dev/null; then
     PBX_SERVE_INSIDE=yes exec unshare --net --mount --pid --fork --kill-child --mount-proc "$0"
 fi
@@ -55,29 +55,17 @@ grep -q "could not be written" setup.log || die "setup"
 logged() { grep -qF "$1" serve.log; }
 connects() { setpriv --reuid "$1" --regid "$1" --init-groups psql -Xq -h "$2" -c '' "$1" 2> /dev/null; }
 has_address() { ip -o address show dev lo | grep -qF 10.9.9.9/; }
-start_early() {
-    rm -f told && mkfifo told
-    : > serve.log
-    REPLICATOR_EARLY=yes pbx/serve < told >> serve.log 2>&1 &
-    serve=$!
-    exec 3> told
-    wait_for 30 "the service is ready" logged "ready for the promotion"
-    for user in kamailio postgres; do
-        ! connects $user /run/postgresql || die "$user reaches the database before the promotion"
-    done
-    ! has_address || die "the address is there before the promotion"
-}
-
-say "the database opens with the promotion"
+say "a start by auto-failover of 0.7.0 waits for the promotion"
 # An earlier version has left /run/pbx to Kamailio, and both accounts have put links in root's way.
 echo untouched > marker && install -d -o kamailio /run/pbx && : > /run/pbx/lock && mkdir of-root && rmdir recordings/metadata
 setpriv --reuid kamailio ln -s "$T/marker" /run/pbx/kamailio.cfg && ln -s "$T/of-root" recordings/metadata || die "no links"
-start_early
+REPLICATOR_EARLY=yes pbx/serve < /dev/null > serve.log 2>&1 && die "the service ran without a promotion"
+! logged started || die "the service started without a promotion"
+echo primary | REPLICATOR_EARLY=yes pbx/serve > serve.log 2>&1 &
+serve=$!
+wait_for 30 "the address is added" logged "virtual address added"
 [ "$(< marker) $(stat -c %U of-root)" = "untouched root" ] || die "root has followed a link"
 [ "$(stat -c %U:%a /run/pbx /run/pbx/lock | xargs)" = "root:755 root:600" ] || die "another account can use root's files"
-logged "Kamailio is listening" || die "Kamailio was not started early"
-echo primary >&3
-wait_for 10 "the address is added" logged "virtual address added"
 has_address || die "there is no address"
 for user in kamailio postgres; do connects $user /run/postgresql || die "$user does not reach the database"; done
 wait_for 10 "the failure of arping is logged" logged "arping failed"
@@ -95,7 +83,7 @@ wait $serve || die "the service did not stop cleanly"
 wait_for 10 "the filter is gone" sh -c '! nft list ruleset | grep -q .'
 
 say "what a killed service left is removed, and a failure to add the address ends the service"
-ip address add 10.9.9.9/32 dev lo && ln -s /run/pbx-postgresql/.s.PGSQL.5432 /run/postgresql/ || die "no leftovers"
+ln -s /run/pbx-postgresql/.s.PGSQL.5432 /run/postgresql/ || die "no leftovers"
 touch no-address
 # A crash can leave a file with its new length, but without the new data.
 truncate -s +100 data/redis/appendonlydir/*.incr.aof
@@ -103,10 +91,10 @@ truncate -s +100 data/redis/appendonlydir/*.incr.aof
 touch disk0 disk1 && "$real_mount" -t tmpfs "$T/disk1" recordings && "$real_mount" --bind data data || die "no mounts"
 at_end "$real_umount --lazy $T/data $T/recordings"
 : > unmounted
-start_early
-logged "repairing its log" && [ "$(redis -n 1 get call)" = ports ] || die "Redis's log was not repaired"
-echo primary >&3
-wait_for 10 "the service gives up" logged "cannot add"
+pbx/serve > serve.log 2>&1 &
+serve=$!
+wait_for 30 "the service gives up" logged "cannot add"
+logged "repairing its log" && grep -aqs ports data/redis/appendonlydir/* || die "Redis's log was not repaired"
 wait $serve && die "the service exited with 0"
 ! logged "virtual address added" || die "the service reported an address that it does not have"
 [ "$(< unmounted)" = "--lazy $T/recordings"$'\n'"$T/recordings" ] || die "the start and the stop have unmounted: $(xargs < unmounted)"

@@ -66,8 +66,6 @@ fn seeds(bug: Bug) -> u64 {
         | Bug::MarksNotRenumbered
         | Bug::OneFlushForStageAndTable
         | Bug::SameIncarnation => 200,
-        // Only a fifth of all runs have early clients.
-        Bug::EarlyWritesHidden | Bug::EarlyWritesOvertake => 200,
         // These bugs need a rare fault, or two faults at once.
         Bug::ForkKeepsHistory
         | Bug::HoldBeforeApplied
@@ -94,8 +92,7 @@ fn seeds(bug: Bug) -> u64 {
         | Bug::RestartTakenForCopy
         | Bug::FencedIsPromised => 400,
         Bug::MergeNotRestarted | Bug::ResyncUncommitted => 700,
-        Bug::EarlyLogUnchecked
-        | Bug::RecordsUnchecked
+        Bug::RecordsUnchecked
         | Bug::ForgottenPromise
         | Bug::BlankGrantCounts
         | Bug::OldVotersForgotten
@@ -112,8 +109,6 @@ fn seeds(bug: Bug) -> u64 {
         | Bug::ParkedWriteSurvives
         | Bug::HeldLeaseTaken
         | Bug::LeasesNotResynced
-        | Bug::EarlyLeaseBehindWrites
-        | Bug::EarlyLeaseActiveAtOnce
         | Bug::ReservationIgnored
         | Bug::ReservationNotDurable
         | Bug::ReservationEndsWithTerm

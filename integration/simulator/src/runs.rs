@@ -49,7 +49,7 @@ fn options(rng: &mut Rng) -> Options {
         disk_ns: rng.between(50, 2000) * US,
         net_ns: rng.between(20, 3000) * US,
         without_room: WithoutRoom::Wait,
-        early: false,
+        loses_primary: false,
         continues_alone: false,
         hands_over_vote: false,
         drift_ppm: 4000,
@@ -147,7 +147,7 @@ fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
     if variations >= 1 && journals.chance(40) {
         options.larger_journals = journals.next();
     }
-    options.early = variations >= 2 && Rng::stream(seed, "early").chance(20);
+    options.loses_primary = variations >= 2 && Rng::stream(seed, "early").chance(20);
     let mut sums = Rng::stream(seed, "sums");
     if variations >= 3 && sums.chance(40) {
         options.sums_pages = sums.index(3);
@@ -155,7 +155,7 @@ fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
     options.shuffled_numbers = variations >= 4 && Rng::stream(seed, "shuffle").chance(70);
     options.owners = variations >= 5 && has_owners(seed);
     let mut owners = Rng::stream(seed, "life of owners");
-    options.early |= options.owners && owners.chance(15);
+    options.loses_primary |= options.owners && owners.chance(15);
     if variations >= 8 && !options.continues_alone {
         options.undo = undo_files(seed, options.nodes);
     }

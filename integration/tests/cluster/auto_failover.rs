@@ -34,7 +34,6 @@ const SLOW: Duration = Duration::from_secs(8);
 fn service(dir: &Path) -> Spec {
     let program = dir.join("service");
     let script = "#!/bin/sh\ncd PLACE\n\
-        [ -z \"$REPLICATOR_EARLY\" ] || { echo \"early $REPLICATOR_NODE\" >> log; read -r word && [ \"$word\" = primary ] || exit 1; }\n\
         exec 9>> lock\nflock -n 9 || echo \"overlap $REPLICATOR_NODE\" >> log\n\
         echo \"start $REPLICATOR_NODE\" >> log\n\
         trap '[ -e stubborn ] || { echo \"stop $REPLICATOR_NODE\" >> log; exit 0; }' TERM\n\
@@ -64,15 +63,6 @@ fn with_large_journal(spec: Spec) -> Spec {
 fn with_long_lease(spec: Spec) -> Spec {
     Spec {
         policy: "lease_ms = 60000\n".into(),
-        ..spec
-    }
-}
-
-/// Enables early start, with a lease that leaves time for it.
-fn early(spec: Spec) -> Spec {
-    Spec {
-        policy: format!("{MEMORY}lease_ms = 8000\n"),
-        more: format!("{}early = true\n", spec.more),
         ..spec
     }
 }
@@ -177,21 +167,6 @@ impl Failover {
             }
             assert!(began.elapsed() < BOUND, "{log:?}");
             std::thread::sleep(Duration::from_millis(10));
-        }
-    }
-
-    /// Waits for early start number `index` of the service, counted from 0. Returns its node.
-    fn await_early_start(&self, index: usize) -> usize {
-        let began = Instant::now();
-        loop {
-            let log = self.log();
-            let mut early = log.iter().filter_map(|line| line.strip_prefix("early "));
-            if let Some(name) = early.nth(index) {
-                let node = (0..3).find(|n| self.scene.cluster.name(*n) == name);
-                return node.expect("one of them");
-            }
-            assert!(began.elapsed() < BOUND, "{log:?}");
-            std::thread::sleep(Duration::from_millis(5));
         }
     }
 
@@ -369,45 +344,6 @@ fn the_first_promotion_is_manual_and_a_full_restart_promotes_the_newest_data() {
     failover.end(next);
 }
 
-#[test]
-fn a_service_is_started_early_and_told_when_its_node_is_primary() {
-    let mut failover = Failover::with_nodes(|spec| Scene::serving(with_large_journal(early(spec))));
-    assert_eq!(failover.await_start(0), A);
-    let load = failover.scene.start_load(A, failover.scene.calm_streams());
-    failover.scene.await_writes(&load, 100);
-    let before = failover.scene.tally.writes();
-    failover.scene.cluster.freeze(A).expect("frozen");
-    let early = failover.await_early_start(0);
-    assert_eq!(failover.starts(), ["pbx-a"], "it may do nothing yet");
-    let second = failover.await_takeover(A, Instant::now());
-    assert_eq!(second, early);
-    let told = "the service may now answer clients\n";
-    assert!(
-        failover.stderr(second).contains(told),
-        "{}",
-        failover.stderr(second)
-    );
-    failover.scene.cluster.thaw(A).expect("thawed");
-    failover.scene.await_disconnect_since(before, load);
-    failover.scene.await_caught_up(A, second);
-    failover.scene.await_caught_up(3 - second, second);
-
-    // The Primary stalls only briefly, so no node takes over.
-    failover.scene.cluster.freeze(second).expect("frozen");
-    let early = failover.await_early_start(1);
-    failover.scene.cluster.thaw(second).expect("thawed");
-    let began = Instant::now();
-    while !failover.stderr(early).contains("early start was cancelled") {
-        assert!(began.elapsed() < BOUND, "{}", failover.stderr(early));
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    // The service may have been restarted, but only on the same node.
-    let name = failover.scene.cluster.name(second);
-    assert!(failover.starts()[1..].iter().all(|start| start == name));
-    failover.scene.verify(second);
-    failover.end(second);
-}
-
 /// Replaces the service's script, before any `auto-failover` has started it.
 fn with_script(spec: Spec, script: &str) -> Spec {
     let program = spec.more.split('"').nth(1).expect("the command");
@@ -417,23 +353,25 @@ fn with_script(spec: Spec, script: &str) -> Spec {
 }
 
 #[test]
-fn a_daemon_of_an_early_start_is_served_early_and_other_programs_are_not() {
-    // The NBD client runs with its own session, another parent and an empty environment.
-    let script = r#"[ -n "$REPLICATOR_EARLY" ] || { echo "start $REPLICATOR_NODE" >> log; exec sleep 600; }
-        setsid -f env -i PATH="$PATH" sh -c 'nbdinfo --size "$0" && echo "early $1" >> log' \
-            "nbd+unix:///db?socket=$REPLICATOR_NBD_SOCKET" "$REPLICATOR_NODE"
-        exec sleep 600"#;
-    let mut failover =
-        Failover::with_nodes(|spec| Scene::serving(with_script(early(spec), script)));
+fn a_command_of_a_config_with_the_key_early_starts_only_on_a_primary() {
+    let script = r#"echo "start $REPLICATOR_NODE$REPLICATOR_EARLY" >> log; exec sleep 600"#;
+    let mut failover = Failover::with_nodes(|spec| {
+        let more = format!("{}early = true\n", spec.more);
+        Scene::serving(with_script(Spec { more, ..spec }, script))
+    });
     assert_eq!(failover.await_start(0), A);
     failover.scene.await_caught_up(1, A);
     failover.scene.await_caught_up(2, A);
     failover.scene.cluster.freeze(A).expect("frozen");
-    let early = failover.await_early_start(0);
-    let stranger = Client::connect(&Uri::unix("db", failover.scene.cluster.nbd_socket(early)));
-    let status = failover.scene.cluster.status(early).expect("a status");
-    assert!(status.early.is_some_and(|early| !early.committed));
-    assert!(matches!(stranger.err(), Some(ClientError::Policy { .. })));
+    let next = failover.await_start(1);
+    let status = failover
+        .scene
+        .cluster
+        .ctl(next, &["status", "--json"], BOUND);
+    let status: serde_json::Value =
+        serde_json::from_str(&status.expect("it answers").stdout).expect("JSON");
+    assert_eq!(status["role"], "Primary");
+    assert_eq!(status.get("early"), Some(&serde_json::Value::Null));
     failover.kill_processes();
 }
 

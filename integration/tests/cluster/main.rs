@@ -17,7 +17,6 @@ mod commands;
 mod contract;
 mod damage;
 mod data;
-mod early;
 mod edits;
 mod encryption;
 mod engines;

@@ -9,7 +9,6 @@ use repl_cluster::admin::client::{Client as Admin, report_of};
 use repl_cluster::admin::lease::{self, Lease, LeaseError};
 use repl_cluster::admin::{ExitCode, Report};
 use repl_cluster::config::{Config, Node};
-use repl_cluster::host::early_start::Claim;
 use repl_cluster::nbd_client::claim::{self, OpenError};
 use repl_cluster::nbd_client::{Client, ClientRequest, Pipeline};
 use repl_cluster::tls::identity::Identity;
@@ -333,44 +332,6 @@ fn self_fencing_refuses_a_claim_even_after_the_majority_has_returned() {
     drop(taken.expect("it serves"));
     let refused = refusal(&mut scene, 0, &lease);
     assert!(matches!(refused, OpenError::SelfFenced(_)), "{refused}");
-}
-
-#[test]
-fn an_early_lease_belongs_to_its_start() {
-    let mut scene = Scene::serving(Spec {
-        policy: format!("{MEMORY}lease_ms = 8000\n"),
-        more: "\n[failover]\ncommand = \"/bin/true\"\nearly = true\n".into(),
-        ..small()
-    });
-    let begin = |scene: &mut Scene| {
-        scene.await_caught_up(1, 0);
-        scene.cluster.expect_done(0, &["demote"]).expect("demoted");
-        let report = await_report(scene, 1, "an early phase", |r| r.early.is_some());
-        let since_ms = report.early.expect("a phase").since_ms;
-        assert!(take(scene, 1, true).is_err(), "only that start may take it");
-        let start = Claim::take(&node(scene, 1).run_dir, since_ms).expect("claimed");
-        let lease = take(scene, 1, true).expect("granted");
-        assert_eq!(lease.early_since_ms, Some(since_ms));
-        // The holder of a device is no descendant of the failover command.
-        drop(start);
-        let mut client = connect(scene, 1, &lease);
-        client.write_at(0, &[1; BLOCK], true).expect("answered");
-        let again = claim::open_local(&scene.cluster.nbd_socket(1), &lease.export, BOUND);
-        assert!(matches!(again, Err(OpenError::NotNow(_))), "{again:?}");
-        (lease, client)
-    };
-    let (dropped, _) = begin(&mut scene);
-    scene.promote(0);
-    await_report(&mut scene, 1, "the phase ends", |r| r.early.is_none());
-
-    let (kept, mut client) = begin(&mut scene);
-    scene.promote(1);
-    assert_eq!(block(&mut client, 0), [1; BLOCK]);
-    assert!(matches!(
-        refusal(&mut scene, 1, &dropped),
-        OpenError::Ended(_)
-    ));
-    assert_eq!(block(&mut connect(&mut scene, 1, &kept), 0), [1; BLOCK]);
 }
 
 #[test]

@@ -263,7 +263,6 @@ impl Cluster {
             admission: Admission::Plain {
                 client: None,
                 volume,
-                start: None
             },
             terms: Terms::default(),
             tls: None,

@@ -130,7 +130,7 @@ pub(crate) fn example() -> Status {
         strange_stores: Some(false),
         resync_lacks_room: Some(false),
         certificate_ends: None,
-        early: None,
+        early: (),
         limits: Limits::default(),
         integrity: IntegrityStatus::default(),
         verify: VerifyStatus::default(),

@@ -6,7 +6,6 @@ pub mod alarms;
 pub mod atomic_file;
 pub mod child;
 pub mod disk_probe;
-pub mod early_start;
 pub mod lock_file;
 pub mod memo;
 pub mod nbd_client;

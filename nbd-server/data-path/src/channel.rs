@@ -21,12 +21,12 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use tokio::sync::{mpsc, oneshot};
 
-pub use self::admission::{Admission, EarlyStart, Opening, may_serve};
+pub use self::admission::{Admission, Opening};
 pub use self::client_id::{ClientId, PlainClients, ProcessId, Program, Source};
 pub use self::damage::DamageFlags;
 pub use self::error::{AdminError, ExitCode, UnknownExitCode};
 pub use self::messages::{
-    AnswerReceiver, AnswerSender, Command, Granted, Stream, Taking, ToControl, ToData, UndoParams,
+    AnswerReceiver, AnswerSender, Command, Stream, Taking, ToControl, ToData, UndoParams,
 };
 use self::meters::Meters;
 pub use self::snapshot::{IoEngine, Queues, Snapshot, Trouble, Usage};

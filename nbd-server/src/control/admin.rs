@@ -55,12 +55,8 @@ pub(super) trait Handler {
     fn facts(&self) -> Facts;
     /// Returns the state of the service.
     fn service(&self) -> ServiceView;
-    /// Carries out a request that has a single answer. `caller` is its connection.
-    async fn answer(
-        &self,
-        request: Request,
-        caller: Option<&Stream>,
-    ) -> Result<Response, AdminError>;
+    /// Carries out a request that has a single answer.
+    async fn answer(&self, request: Request) -> Result<Response, AdminError>;
     /// Called after the success of a restart request was sent, or could not be sent.
     fn on_restart_answered(&self);
     /// Called when a connection ends on which `replctl auto-failover` has reported.
@@ -196,7 +192,7 @@ impl Admin {
                         reporter.get_or_insert_with(|| Reporter(handler));
                     }
                     handler
-                        .answer(request, socket.stream())
+                        .answer(request)
                         .await
                         .unwrap_or_else(Response::Error)
                 }

@@ -13,12 +13,11 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use data_path::channel::{Admission, ClientId, Command, EarlyStart, Stream, ToData, may_serve};
+use data_path::channel::{Admission, ClientId, Command, Stream, ToData};
 use data_path::nbd::{
     Export, ExportIndex, ExportTable, ExportTableError, Limits, NegotiationEvent, Session, Terms,
 };
 use data_path::reactor::file;
-use repl_cluster::host::early_start;
 use repl_cluster::host::waiting::{Ticket, WaitingRoom};
 use repl_cluster::tls::{Handshake, explain_io};
 use replicator::types::{VOLUMES_MAX, VolumeId};
@@ -111,12 +110,11 @@ impl Clients {
     }
 
     async fn negotiate(self: Rc<Self>, stream: Stream, ticket: Ticket) {
-        let start = self.early_start_of(&stream);
         let socket = match Socket::new(stream) {
             Ok(socket) => socket,
             Err(error) => return tracing::warn!("refused an NBD client: {error}"),
         };
-        let choice = self.choose_export(&socket, start);
+        let choice = self.choose_export(&socket);
         let chosen = tokio::select! {
             chosen = tokio::time::timeout(NEGOTIATION_TIMEOUT, choice) => chosen,
             () = ticket.evicted() => return,
@@ -143,7 +141,6 @@ impl Clients {
                     Some(writer) => Admission::Writer(writer.opening),
                     None => Admission::Plain {
                         volume: VolumeId(volume),
-                        start,
                         client,
                     },
                 };
@@ -166,11 +163,7 @@ impl Clients {
     }
 
     /// Runs the negotiation. Returns `None` if it ends without an export.
-    async fn choose_export(
-        &self,
-        socket: &Socket,
-        start: Option<EarlyStart>,
-    ) -> io::Result<Option<Choice>> {
+    async fn choose_export(&self, socket: &Socket) -> io::Result<Option<Choice>> {
         // A Unix socket is reachable only from this host, so it needs no TLS.
         let is_local = socket.reached_at().is_none();
         let identity = self.trust.identity().filter(|_| !is_local);
@@ -189,9 +182,9 @@ impl Clients {
                 session.export_query(),
             ) {
                 (Err(why), _) => Err(format!("this client is refused: {why}")),
-                (Ok(()), None) => self.serving(start).map(|()| None),
+                (Ok(()), None) => self.serving().map(|()| None),
                 (Ok(()), Some(query)) if !query.has_claim() => {
-                    let serving = self.serving(start);
+                    let serving = self.serving();
                     if serving.is_ok() {
                         plain = self.judge_plain(socket, query, plain).await?;
                     }
@@ -286,24 +279,9 @@ impl Clients {
         volume.is_none_or(|v| file::gives_ranges_back(&config.nodes[self.cx.me].store_path(v)))
     }
 
-    /// The early start of the failover command that a connection belongs to, if there is one.
-    fn early_start_of(&self, stream: &Stream) -> Option<EarlyStart> {
-        let config = self.cx.config();
-        config.failover.as_ref().filter(|failover| failover.early)?;
-        let Stream::Unix(stream) = stream else {
-            return None;
-        };
-        let since_ms = early_start::phase_of(stream, &config.nodes[self.cx.me].run_dir)?;
-        Some(EarlyStart { since_ms })
-    }
-
     /// Whether a client may open exports, or the reason why not.
-    fn serving(&self, start: Option<EarlyStart>) -> Result<(), String> {
+    fn serving(&self) -> Result<(), String> {
         let view = self.cx.snapshot().view;
-        if start.is_some_and(|start| !start.is_current(&view)) {
-            let text = "this early start of the failover command was abandoned, and its writes were discarded; exit, and replctl auto-failover starts the command again";
-            return Err(text.into());
-        }
         if view.serving && self.is_refusing.get() {
             return Err(format!(
                 "{} has no quorum for {}, and refuses clients until it reaches a majority of the nodes",
@@ -311,7 +289,7 @@ impl Clients {
                 self.cx.config().resource
             ));
         }
-        if may_serve(&view, start) && !self.cx.is_stopping() {
+        if view.serving && !self.cx.is_stopping() {
             return Ok(());
         }
         let config = self.cx.config();
@@ -344,17 +322,16 @@ mod tests {
     use crate::control::testing::Bench;
 
     #[test]
-    fn a_primary_serves_unless_it_fences_itself_stops_or_has_left_the_client_s_early_start() {
+    fn a_primary_serves_unless_it_fences_itself_or_stops() {
         let bench = Bench::new(2);
         let clients = Clients::new(&bench.cx, &Rc::new(Trust::new(&bench.cx, None))).unwrap();
-        assert!(clients.serving(None).is_err());
+        assert!(clients.serving().is_err());
         bench.publish(|snapshot| snapshot.view.serving = true);
-        assert!(clients.serving(Some(EarlyStart { since_ms: 7 })).is_err());
         for is_refusing in [true, false] {
             clients.set_refusing(is_refusing);
-            assert_eq!(clients.serving(None).is_err(), is_refusing);
+            assert_eq!(clients.serving().is_err(), is_refusing);
         }
         bench.cx.begin_stop();
-        assert!(clients.serving(None).is_err());
+        assert!(clients.serving().is_err());
     }
 }

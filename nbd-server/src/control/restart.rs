@@ -214,8 +214,7 @@ impl Restarts {
         }
         for (id, volume) in snapshot.volumes.iter().filter(|_| !force) {
             let slot = usize::from(id.0);
-            let owner =
-                snapshot.write_leases[slot].is_some_and(|l| l.is_connected && !l.is_provisional);
+            let owner = snapshot.write_leases[slot].is_some_and(|l| l.is_connected);
             if snapshot.nbd_clients[slot] > u32::from(owner) {
                 let text = format!(
                     "in use: an NBD client of {} cannot reconnect; detach it, or add --force to \

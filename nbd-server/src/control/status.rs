@@ -8,9 +8,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use data_path::channel::Snapshot;
 use repl_cluster::admin::{
-    Connection, EarlyStatus, HANGS_AFTER_MS, Health, IntegrityStatus, JournalStatus, Limits,
-    MemoryStatus, PeerStatus, Replication, SeqStatus, Status, Suspended, VerifyStatus,
-    VolumeStatus,
+    Connection, HANGS_AFTER_MS, Health, IntegrityStatus, JournalStatus, Limits, MemoryStatus,
+    PeerStatus, Replication, SeqStatus, Status, Suspended, VerifyStatus, VolumeStatus,
 };
 use repl_cluster::config::{Config, Node, NodeRole, Volume};
 use repl_cluster::host::clock::now as boottime;
@@ -217,10 +216,7 @@ impl StatusBuilder {
             }),
             resync_lacks_room: has_snapshot
                 .then(|| view.peers.iter().any(|p| p.sync.is_some_and(|s| s.full))),
-            early: view.early.map(|early| EarlyStatus {
-                since_ms: early.since.0 / 1_000_000,
-                committed: early.committed,
-            }),
+            early: (),
             limits: Limits {
                 journal: JournalStatus {
                     size: known(view.journal_bytes),

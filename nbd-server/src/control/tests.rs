@@ -40,7 +40,7 @@ use replicator::io::{AdminCommand, DropReason};
 use replicator::meta::config::Name;
 use replicator::meta::volumes::VolumeRecord;
 use replicator::types::{Epoch, NodeId, Time};
-use replicator::view::{ConnectionState, DiskState, EarlyView, Health, PeerView, Role};
+use replicator::view::{ConnectionState, DiskState, Health, PeerView, Role};
 use replicator::wire::hello::{HELLO_BYTES, Hello, WIRE_VERSION};
 use replicator::wire::numbers::NodeList;
 use tempfile::TempDir;
@@ -520,27 +520,6 @@ fn is_refused(mut client: impl Read + Write, why: &str) {
     }
 }
 
-/// Early writes may be discarded, so only the failover command may make them (P1).
-#[test]
-fn ordinary_clients_are_refused_during_an_early_phase() {
-    let dir = TempDir::new().unwrap();
-    let config = config(&dir, 2);
-    let daemon = Daemon::start(&config, 0);
-    daemon.publish(|snapshot| {
-        snapshot.view.early = Some(EarlyView {
-            since: Time(1),
-            committed: false,
-        });
-        snapshot.view.primary = Some(NodeId(1));
-    });
-    let tcp = TcpStream::connect(config.nodes[0].nbd_listen.unwrap()).unwrap();
-    tcp.set_read_timeout(Some(WAIT)).unwrap();
-    is_refused(tcp, "b is Primary of pbx");
-    let unix = UnixStream::connect(config.nodes[0].nbd_socket()).unwrap();
-    unix.set_read_timeout(Some(WAIT)).unwrap();
-    is_refused(unix, "b is Primary of pbx");
-}
-
 #[test]
 fn clients_are_refused_or_handed_over_with_what_they_sent_early() {
     let dir = TempDir::new().unwrap();
@@ -565,7 +544,6 @@ fn clients_are_refused_or_handed_over_with_what_they_sent_early() {
             admission:
                 Admission::Plain {
                     volume,
-                    start: None,
                     client: Some(_),
                 },
             terms,

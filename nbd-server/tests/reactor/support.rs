@@ -481,7 +481,6 @@ impl Node {
             admission: Admission::Plain {
                 client: None,
                 volume: VolumeId(0),
-                start: None
             },
             terms,
             tls: None,

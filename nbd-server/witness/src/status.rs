@@ -64,7 +64,7 @@ fn status(cluster: &Cluster) -> Option<Status> {
         strange_stores: None,
         resync_lacks_room: None,
         certificate_ends: None,
-        early: None,
+        early: (),
         limits: Limits {
             remote_connections: Some(cluster.readers.get()),
             remote_connections_max: Some(READERS_MAX),

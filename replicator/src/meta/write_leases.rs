@@ -19,8 +19,8 @@ pub enum LeaseState {
     Ended,
     /// The owner may connect.
     Active,
-    /// The lease belongs to an early start. The writes that the owner was told are done may not all
-    /// be in the log (W8).
+    /// Written only by versions up to 0.7.0, for a start before the promotion. The log may lack
+    /// writes that the owner was told are done, so the lease is void (W6).
     Provisional,
     /// The lease belongs to a rewind, and keeps all other clients out until it is released (U10).
     Rewinding,

@@ -3,15 +3,14 @@
 //! `admission` gives writes their place in the log, and `batch` packs them. On a slow disk,
 //! `gathering` lets a batch wait for more writers. Writes wait in `parked`
 //! while the log has no room, or while their stream has used up its part of it (`shares`). `reads`
-//! assembles the newest committed contents of blocks. `early` serves clients before a promotion,
-//! and `hold` pauses writes for a backup. `write_leases` decides which host may reconnect, and
-//! `writers` applies that to the requests. `bookmarks` names points for undo, and `lost_block`
-//! zeroes a block that no node has. Answers are released only while the Primary's lease is valid.
+//! assembles the newest committed contents of blocks. `hold` pauses writes for a backup.
+//! `write_leases` decides which host may reconnect, and `writers` applies that to the requests.
+//! `bookmarks` names points for undo, and `lost_block` zeroes a block that no node has. Answers are
+//! released only while the Primary's lease is valid.
 
 mod admission;
 mod batch;
 pub(super) mod bookmarks;
-pub(super) mod early;
 mod gathering;
 pub(super) mod hold;
 pub(super) mod lost_block;
@@ -25,7 +24,6 @@ mod writers;
 use std::collections::VecDeque;
 
 use self::batch::OpenBatch;
-use self::early::{BUFFERED, EarlyStart};
 use self::gathering::Gathering;
 use self::parked::Parked;
 pub(crate) use self::request::Origin;
@@ -84,7 +82,6 @@ pub(crate) struct Clients<B> {
     finished: VecDeque<(u32, Answer<B>)>,
     batch: OpenBatch<B>,
     gathering: Gathering,
-    early: EarlyStart<B>,
     leases: Leases,
 }
 
@@ -100,7 +97,6 @@ impl<B: Buffer> Clients<B> {
             finished: VecDeque::with_capacity(n),
             batch: OpenBatch::new(),
             gathering: Gathering::default(),
-            early: EarlyStart::new(),
             leases: Leases::new(n),
         }
     }
@@ -108,6 +104,11 @@ impl<B: Buffer> Clients<B> {
     /// The number of unanswered requests.
     pub(crate) fn in_progress(&self) -> u32 {
         self.requests.in_use()
+    }
+
+    /// The number of further requests that the driver may submit.
+    pub(crate) fn capacity(&self) -> u32 {
+        self.requests.free()
     }
 
     /// The newest record that has a sequence number, including those of the open batch.
@@ -128,9 +129,7 @@ impl<B: Buffer> Clients<B> {
         req: ReqId,
         op: ClientOp<'_, B>,
     ) {
-        if self.early.is_serving() {
-            self.early.pin_log(cx.disk);
-        } else if !cx.role.is_leader() || cx.role.is_demoting() {
+        if !cx.role.is_leader() || cx.role.is_demoting() {
             // The request crossed the end of the term, and its connection is being closed. If it
             // were kept, a later term would apply it after newer writes of the same client.
             return;
@@ -230,32 +229,21 @@ impl<B: Buffer> Clients<B> {
     /// Answers the finished requests, if the lease is valid at this moment (L1).
     pub(crate) fn release_answers<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>) {
         let may_answer = cx.role.is_established() && (cx.has_lease || planted!(AnswerPastLease));
-        if !may_answer && !self.early.is_serving() {
+        if !may_answer {
             return;
         }
         while let Some((slot, answer)) = self.finished.pop_front() {
             let req = self.requests.remove(slot);
-            if req != BUFFERED {
-                cx.throttle.on_reply(req, cx.env.now());
-                cx.env.put(Output::Reply {
-                    req,
-                    result: Ok(answer),
-                });
-            }
+            cx.throttle.on_reply(req, cx.env.now());
+            cx.env.put(Output::Reply {
+                req,
+                result: Ok(answer),
+            });
         }
     }
 
     fn fail<M: Memory<Buffer = B>>(&mut self, env: &mut Env<M>, slot: u32) {
-        let req = self.requests.remove(slot);
-        if req == BUFFERED {
-            // The write was already acknowledged, so the client must see the whole disk fail.
-            env.warn(
-                "a write that was acknowledged early failed: disconnecting the clients".into(),
-            );
-            self.disconnect_all(env);
-        } else {
-            reject(env, req);
-        }
+        reject(env, self.requests.remove(slot));
     }
 
     /// Answers every request with an I/O error, for `on_no_quorum = "io-error"`.
@@ -271,7 +259,6 @@ impl<B: Buffer> Clients<B> {
     /// Closes all client connections without answering their requests.
     pub(crate) fn disconnect_all<M: Memory<Buffer = B>>(&mut self, env: &mut Env<M>) {
         self.forget_requests();
-        self.early.reset();
         self.leases.on_clients_dropped(env);
         env.put(Output::DropClients);
     }
@@ -304,6 +291,10 @@ impl<B: Buffer> Clients<B> {
     #[inline]
     pub(crate) fn batch_deadline(&self) -> Option<Time> {
         self.gathering.deadline()
+    }
+
+    pub(crate) fn on_term_began(&mut self, epoch_record: RecordId, is_continuation: bool) {
+        self.leases.on_term_began(epoch_record, is_continuation);
     }
 
     /// Discards the open batch, which no disk or peer has seen, and disconnects the clients.

@@ -12,7 +12,7 @@
 //! |---|---|
 //! | `consensus` | ballots, voting, tracking the Primary, membership, identity, reservations |
 //! | `replication` | leader, follower, feeding peers |
-//! | `clients` | admission, reads, early start, holds, write leases |
+//! | `clients` | admission, reads, holds, write leases |
 //! | `copies` | resync, block server, read repair, verification, invalidation |
 //! | `volumes` | resizing, adding and removing volumes |
 //! | `status` | disk states and health, without state of its own |

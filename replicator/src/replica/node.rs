@@ -184,15 +184,7 @@ impl<M: Memory> Replica<M> {
         }
         match event {
             Event::Io(input) => self.on_input(input),
-            Event::Supervised {
-                starts_early,
-                promotes,
-            } => {
-                self.env.set_advises_moves(promotes);
-                if starts_early {
-                    self.clients.enable_early_start();
-                }
-            }
+            Event::Supervised(promotes) => self.env.set_advises_moves(promotes),
             Event::ContinueAlone(is_wanted) => {
                 self.exemption
                     .configure(&mut self.env, &self.disk, &mut self.peers, is_wanted);
@@ -410,8 +402,6 @@ impl<M: Memory> Replica<M> {
         let (verifier, mut cx) = self.lend_verifier();
         verifier.abort(&mut cx);
         self.step_down();
-        self.clients
-            .cancel_early(&mut self.env, &mut self.disk, "this node has failed");
         self.disconnect_all(DropReason::Failed);
         self.lifecycle.failure = Some(what);
     }

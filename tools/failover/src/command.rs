@@ -61,12 +61,10 @@ pub(super) struct RunningCommand {
 }
 
 impl RunningCommand {
-    /// Starts `program`. With `early_since_ms`, it runs as the client of the early phase that began
-    /// at that time.
+    /// Starts `program`.
     pub(super) fn start(
         program: &Path,
         environment: &[(&'static str, String)],
-        early_since_ms: Option<u64>,
     ) -> io::Result<Self> {
         // If the subreaper is killed, its descendants become children of this process.
         prctl::set_child_subreaper(true)?;
@@ -81,7 +79,6 @@ impl RunningCommand {
             .envs(environment.iter().map(|(name, value)| (name, value)))
             .env_remove(STATE)
             .env(subreaper::PROGRAM, program)
-            .envs(early_since_ms.map(|ms| (subreaper::EARLY_SINCE_MS, ms.to_string())))
             .stdin(OwnedFd::from(theirs))
             .process_group(0)
             .spawn()?;
@@ -154,11 +151,6 @@ impl RunningCommand {
         let thread = std::thread::Builder::new().name("command".into());
         thread.spawn(wait)?;
         Ok(started)
-    }
-
-    /// Writes `primary` to a command that was started early.
-    pub(super) fn tell_primary(&self) {
-        self.order(subreaper::PRIMARY);
     }
 
     /// Sends SIGTERM to the command's process group.

@@ -62,7 +62,6 @@ fn settings(config: &Config, node: &Node, failover: &Failover) -> Settings {
         kind: match failover.service {
             _ if config.service.is_some() => Kind::Declared,
             Service::Unit(_) => Kind::Unit,
-            Service::Command(_) if failover.early => Kind::EarlyCommand,
             Service::Command(_) => Kind::Command,
         },
         lease: Duration::from_millis(config.policy.lease_ms.into()),
@@ -279,7 +278,7 @@ impl<'a> Driver<'a> {
             }
             Action::CountCalls => self.service.count_calls(self.machine.is_count_awaited()),
             Action::FailWaitingDevices => self.devices.fail(Moment::now()),
-            Action::Start(_) | Action::StartEarly(_) => {
+            Action::Start(_) => {
                 self.devices.spare();
                 self.leftovers.expect();
                 self.service.act(action);

@@ -192,8 +192,6 @@ fn thaw(node: &Node) {
 fn act_scripted(service: &mut Service, action: &Action) -> Result<(), String> {
     match *action {
         Action::Start(_) => service.start()?,
-        Action::StartEarly(since_ms) => service.start_early(since_ms)?,
-        Action::ConfirmEarly => service.tell(),
         Action::Stop { kill_at, .. } => service.stop(kill_at),
         Action::KillAt(at) => service.kill_at(at),
         _ => unreachable!("{action:?} applies only to [service]"),

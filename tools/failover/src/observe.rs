@@ -14,8 +14,8 @@ use repl_cluster::config::{Config, Node};
 use repl_service::Clock;
 use repl_service::pidfd::Process;
 use supervisor::{
-    EarlyPhase, Moment, Move, Network, Networks, NodeView, Orders, Peer, PeerReport, Phase, Reach,
-    Reservation, Standing, Switch, WriteLease,
+    Moment, Move, Network, Networks, NodeView, Orders, Peer, PeerReport, Phase, Reach, Reservation,
+    Standing, Switch, WriteLease,
 };
 
 use super::peers::{Received, Reports};
@@ -37,8 +37,6 @@ pub(super) struct Answer {
 pub(super) fn node(config: &Config, answer: &Answer, reports: &Reports) -> NodeView {
     let status = &*answer.status;
     let is_data = |peer: &&PeerStatus| is_data_node(config, &peer.name);
-    // `repld` 0.1 lets the service of a cancelled early start reconnect.
-    let early = status.early.filter(|_| !status.is_version_0_1());
     let write_leases = status.write_leases.iter().map(|lease| WriteLease {
         volume: lease.volume.clone(),
         number: lease.number,
@@ -61,10 +59,6 @@ pub(super) fn node(config: &Config, answer: &Answer, reports: &Reports) -> NodeV
         is_ready: fitness::is_ready(status),
         io_waits: status.suspended != Suspended::No,
         durable_seq: status.seq.durable,
-        early: early.map(|early| EarlyPhase {
-            since_ms: early.since_ms,
-            is_committed: early.committed,
-        }),
         peer_restarts: status
             .restart
             .as_ref()

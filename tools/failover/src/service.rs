@@ -217,18 +217,9 @@ impl Service {
 
     /// Starts the service on a Primary.
     pub(super) fn start(&mut self) -> Result<(), String> {
-        self.launch(None)
-    }
-
-    /// Starts the command as the only client of the early phase that began at `since_ms`.
-    pub(super) fn start_early(&mut self, since_ms: u64) -> Result<(), String> {
-        self.launch(Some(since_ms))
-    }
-
-    fn launch(&mut self, early_since_ms: Option<u64>) -> Result<(), String> {
         let running = match &self.what {
             config::Service::Command(program) => {
-                let command = RunningCommand::start(program, &self.environment, early_since_ms);
+                let command = RunningCommand::start(program, &self.environment);
                 Running::Program(command.map_err(|error| start_error(program, &error))?)
             }
             config::Service::Unit(unit) => {
@@ -239,13 +230,6 @@ impl Service {
         (self.kill_at, self.doubt, self.asked) = (None, None, None);
         self.state = State::Runs(running);
         Ok(())
-    }
-
-    /// Notifies a command that was started early that this node is now Primary.
-    pub(super) fn tell(&mut self) {
-        if let State::Runs(Running::Program(command)) = &self.state {
-            command.tell_primary();
-        }
     }
 
     /// Asks the service to stop. It is killed at `kill_at` if it is still running then.

@@ -2,8 +2,7 @@
 //!
 //! The process sets `PR_SET_CHILD_SUBREAPER`, so daemons that leave the command's process group or session stay
 //! its descendants. It kills all of them when the command exits, and when `auto-failover` closes
-//! the socket on its standard input or dies. For an early start it also holds the [`Claim`] by
-//! which `repld` recognises the command's connections.
+//! the socket on its standard input or dies.
 //!
 //! The subreaper is `replctl` itself, started with [`PROGRAM`] in its environment.
 //! [`super::command`] is the other end of the socket.
@@ -25,17 +24,12 @@ use nix::unistd::Pid;
 use repl_base::system::owner::SUBREAPER_NAME;
 use repl_base::system::{descendants, signals};
 use repl_cluster::host::child;
-use repl_cluster::host::early_start::Claim;
 use repl_volume::attach::flush;
 
 /// The subreaper's process name once it has killed the command, and only waits for its processes.
 const REAPER_NAME: &std::ffi::CStr = c"repl-reaper";
 /// The environment variable with the command to run.
 pub(super) const PROGRAM: &str = "REPLICATOR_SUPERVISOR_PROGRAM";
-/// The environment variable with `early.since_ms`, for an early start.
-pub(super) const EARLY_SINCE_MS: &str = "REPLICATOR_SUPERVISOR_EARLY_SINCE_MS";
-/// The control byte that makes the subreaper write `primary` to the command.
-pub(super) const PRIMARY: u8 = b'p';
 /// The control byte that makes the subreaper send SIGTERM to the command's process group.
 pub(super) const STOP: u8 = b's';
 /// The first line of the report if the command runs; any other line is an error. The second line
@@ -60,7 +54,6 @@ pub(crate) fn run_if_asked() -> Option<u8> {
             let _ = writeln!(socket, "{STARTED}");
             subreaper.watch(&mut socket);
             let _ = writeln!(socket, "{}", subreaper.kill_all());
-            // Hold the claim until the last process has exited.
             while waitpid(None, None).is_ok() {}
             Some(0)
         }
@@ -73,7 +66,6 @@ pub(crate) fn run_if_asked() -> Option<u8> {
 
 struct Subreaper {
     command: Child,
-    claim: Option<Claim>,
     /// Becomes readable at each SIGCHLD.
     exits: UnixStream,
 }
@@ -87,16 +79,10 @@ impl Subreaper {
         let (exits, writer) = UnixStream::pair()?;
         exits.set_nonblocking(true)?;
         signal_hook::low_level::pipe::register(signal_hook::consts::SIGCHLD, writer)?;
-        let claim = claim()?;
         let mut command = Command::new(program);
-        command.env_remove(PROGRAM).env_remove(EARLY_SINCE_MS);
-        match claim {
-            Some(_) => command.env("REPLICATOR_EARLY", "yes").stdin(Stdio::piped()),
-            None => command.env_remove("REPLICATOR_EARLY").stdin(Stdio::null()),
-        };
+        command.env_remove(PROGRAM).stdin(Stdio::null());
         Ok(Self {
             command: command.process_group(0).spawn()?,
-            claim,
             exits,
         })
     }
@@ -118,28 +104,14 @@ impl Subreaper {
             let Ok(count @ 1..) = socket.read(&mut bytes) else {
                 return;
             };
-            match bytes[count - 1] {
-                // If both control bytes arrive in one read, only `STOP` counts: `primary` is out of
-                // date.
-                STOP => {
-                    is_stopping = true;
-                    child::signal_group(&self.command, Signal::SIGTERM);
-                }
-                PRIMARY => self.tell_primary(),
-                _ => return,
+            if bytes[count - 1] != STOP {
+                return;
             }
+            is_stopping = true;
+            child::signal_group(&self.command, Signal::SIGTERM);
         }
         if is_stopping {
             flush_volumes(socket);
-        }
-    }
-
-    fn tell_primary(&mut self) {
-        // The early writes are committed, so the command is an ordinary client from here on.
-        self.claim = None;
-        if let Some(mut stdin) = self.command.stdin.take() {
-            // The write fails if the command has exited, which `watch` notices.
-            let _ = stdin.write_all(b"primary\n");
         }
     }
 
@@ -187,18 +159,4 @@ fn flush_volumes(orders: &UnixStream) {
     });
     let mut polled = [orders.as_fd(), done.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
     while poll(&mut polled, PollTimeout::NONE) == Err(nix::Error::EINTR) {}
-}
-
-/// Takes the claim if this is an early start.
-fn claim() -> io::Result<Option<Claim>> {
-    let Ok(since_ms) = std::env::var(EARLY_SINCE_MS) else {
-        return Ok(None);
-    };
-    let since_ms = since_ms.parse().map_err(io::Error::other)?;
-    let run_dir = std::env::var_os("REPLICATOR_RUN_DIR").unwrap_or_default();
-    let run_dir = Path::new(&run_dir);
-    Claim::take(run_dir, since_ms).map(Some).map_err(|error| {
-        let place = run_dir.display();
-        io::Error::other(format!("an early start needs to write to {place}: {error}"))
-    })
 }

@@ -101,7 +101,7 @@ fn only_a_connected_data_node_that_could_be_promoted_is_waited_for() {
 
 #[test]
 fn a_program_with_another_service_or_state_cannot_take_over() {
-    let failover = failover(Service::Unit("pbx.target".into()), 0, false);
+    let failover = failover(Service::Unit("pbx.target".into()), 0);
     let offers = [
         (1, "unit pbx.target"),
         (2, "unit pbx.target"),
@@ -140,12 +140,11 @@ fn until(what: &str, mut is: impl FnMut() -> bool) {
     }
 }
 
-fn failover(service: Service, stop_seconds: u64, early: bool) -> Failover {
+fn failover(service: Service, stop_seconds: u64) -> Failover {
     Failover {
         service,
         start_delay: Duration::ZERO,
         stop_timeout: Duration::from_secs(stop_seconds),
-        early,
     }
 }
 
@@ -185,7 +184,7 @@ fn the_end_of_the_lease_cuts_a_slow_clean_stop_short() {
     let mut config = config();
     config.policy.lease_ms = 5000;
     config.nodes[1].run_dir = dir.path().to_owned();
-    config.failover = Some(failover(Service::Command(program), 600, false));
+    config.failover = Some(failover(Service::Command(program), 600));
     let mut status = lost();
     status.role = Role::Primary;
     status.limits.lease_ms = 5000;
@@ -205,51 +204,6 @@ fn the_end_of_the_lease_cuts_a_slow_clean_stop_short() {
     until("the service is killed", || {
         driver.turn(true);
         driver.report().phase == Phase::Stopped
-    });
-}
-
-#[test]
-fn an_early_start_is_told_primary_only_while_the_lease_runs() {
-    let dir = tempfile::TempDir::new().expect("a directory");
-    let script = "#!/bin/sh\nread -r word; touch \"$REPLICATOR_RUN_DIR/$word\"; exec sleep 60\n";
-    let program = write_program(&dir, "program", script);
-    let mut config = config();
-    config.nodes[1].run_dir = dir.path().to_owned();
-    config.failover = Some(failover(Service::Command(program), 1, true));
-    let mut status = lost();
-    status.lease_left_ms = Some(500);
-    status.early = Some(repl_cluster::admin::EarlyStatus {
-        since_ms: 7,
-        committed: false,
-    });
-    let mut released = status.clone();
-    released.version = "0.1.0".into();
-    assert_eq!(observed(&config, |s| *s = released).early, None);
-    let shared = Arc::new(Mutex::new(status.clone()));
-    say(&config, &shared);
-    let failover = config.failover.as_ref().expect("it is there");
-    let mut driver =
-        Driver::new(&config, &config.nodes[1], failover, |_, _, _, _| Ok(())).expect("it starts");
-    until("the service is started early", || {
-        driver.turn(false);
-        driver.report().phase == Phase::Starting
-    });
-    status.role = Role::Primary;
-    (status.epoch, status.lease_left_ms) = (4, Some(0));
-    status.early.as_mut().expect("it was set").committed = true;
-    *shared.lock().expect("nobody panicked") = status;
-    until("the promotion is seen", || {
-        driver.turn(false);
-        driver.report().ready_in_epoch == Some(4)
-    });
-    assert!(
-        !dir.path().join("primary").exists(),
-        "it was told after the lease"
-    );
-    shared.lock().expect("nobody panicked").lease_left_ms = Some(60_000);
-    until("it is told once the lease is renewed", || {
-        driver.turn(false);
-        dir.path().join("primary").exists()
     });
 }
 
@@ -476,7 +430,7 @@ fn a_shutdown_cancels_a_promotion_that_waits_for_a_vote() {
     let dir = tempfile::TempDir::new().expect("a directory");
     let mut config = config();
     config.nodes[1].run_dir = dir.path().to_owned();
-    let failover = failover(Service::Command("/bin/true".into()), 1, false);
+    let failover = failover(Service::Command("/bin/true".into()), 1);
     // This `repld` answers a promotion only after a demotion.
     let listener = UnixListener::bind(config.nodes[1].admin_socket()).expect("a socket");
     let is_demoted = Arc::new(std::sync::atomic::AtomicBool::new(false));

@@ -155,7 +155,7 @@ mod tests {
             ),
             (declared, declared, "", None),
             (scripted, ":1'", ":2'", reload),
-            (scripted, "command", "early = true\ncommand", None),
+            (scripted, "command", "start_delay_ms = 5\ncommand", None),
         ] {
             let old = format!("{NODE}{service}");
             let parse = |text: &str| Config::parse("/pbx.toml".as_ref(), text).unwrap();

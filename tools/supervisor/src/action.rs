@@ -21,10 +21,6 @@ pub enum Action {
     MoveWhenIdle(String),
     /// Starts the service in this epoch.
     Start(u64),
-    /// Starts the command in the early phase with this `since_ms`.
-    StartEarly(u64),
-    /// Tells a command that was started early that it may answer its clients.
-    ConfirmEarly,
     /// Starts these units again, after a stop of those that still run.
     Restart(Vec<String>),
     /// Has these units read their settings again, which ends no call.
@@ -77,8 +73,6 @@ pub enum Reason {
     Failed,
     /// A `unit`, a `command`, or a service that is stopping already has no lease.
     NoLease,
-    /// The early phase is over without a promotion.
-    EarlyCancelled,
     /// Another node has begun a term, or this node is fenced.
     Superseded,
     /// A device has failed, or its claim is not accepted.

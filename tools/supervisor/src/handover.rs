@@ -18,7 +18,7 @@ pub(crate) enum Duty {
     Release(String),
     /// Go first, even if the service failed here recently.
     TakeOver,
-    /// Do not request promotion, and do not start early.
+    /// Do not request promotion.
     Wait,
 }
 

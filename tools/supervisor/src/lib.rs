@@ -50,9 +50,9 @@ pub use action::{Action, CallCount, Exposure, Outage, Phase, Reason, Remedy, Rep
 pub use machine::{Kind, Memory, Settings, Supervisor};
 pub use networks::{Network, Networks};
 pub use observation::{
-    Check, Claim, Cleanup, EarlyPhase, End, Move, NodeView, Observation, ObservedService, Orders,
-    Peer, PeerReport, Probe, Reach, Reservation, Run, Sighting, Sign, Silence, Switch, Unit,
-    UnitState, WriteLease,
+    Check, Claim, Cleanup, End, Move, NodeView, Observation, ObservedService, Orders, Peer,
+    PeerReport, Probe, Reach, Reservation, Run, Sighting, Sign, Silence, Switch, Unit, UnitState,
+    WriteLease,
 };
 #[cfg(feature = "planted")]
 pub use planted::{Bug, plant};

@@ -39,8 +39,6 @@ pub enum Kind {
     Unit,
     /// The `command` of `[failover]`.
     Command,
-    /// That command, with `early = true`.
-    EarlyCommand,
     /// The service of `[service]`.
     Declared,
 }
@@ -68,8 +66,6 @@ pub struct Settings {
 enum State {
     /// The service is not on this host.
     Idle,
-    /// The command runs in the early phase with this `since_ms`, and answers no client.
-    Early(u64),
     /// The service starts or runs. Its data was last known to be current in this epoch.
     Serving(u64),
     /// A `[service]` runs without the network, and waits for a lease.
@@ -157,8 +153,6 @@ pub struct Supervisor {
     provider: Provider,
     /// This node's latest epoch as Primary and the end of its lease, until its exit is reported.
     term: Option<(u64, Moment)>,
-    /// The earliest time for the next early start.
-    early_at: Moment,
     /// The time for which another host has had the gateway, and this one has not.
     without_gateway: Streak,
     /// The time for which another host has had a link, and this one has not.
@@ -209,7 +203,6 @@ impl Supervisor {
             track: memory.track,
             outages: Outages::default(),
             term: None,
-            early_at: Moment::default(),
             without_gateway: Streak::default(),
             without_link: Streak::default(),
             without_route: Streak::default(),
@@ -248,7 +241,6 @@ impl Supervisor {
         let duty = self.duty();
         self.obey(&duty);
         match self.state {
-            State::Early(since_ms) => self.while_early(since_ms),
             State::Serving(epoch) => self.while_serving(epoch),
             State::Silenced(silenced) => self.while_silenced(silenced, now.since(before.now)),
             State::Stopping(manner, then) => {
@@ -306,10 +298,7 @@ impl Supervisor {
         }
         self.permission.follow_service(self.runs_anywhere(), now);
         let node = self.seen.node.as_ref();
-        if matches!(
-            self.state,
-            State::Early(_) | State::Serving(_) | State::Silenced(_)
-        ) {
+        if matches!(self.state, State::Serving(_) | State::Silenced(_)) {
             self.permission.on_started();
         } else if node.is_some_and(|n| !n.is_primary && self.candidacy.is_settled_at(n.at)) {
             self.permission.on_secondary();

@@ -81,8 +81,6 @@ pub struct NodeView {
     pub io_waits: bool,
     /// The newest durable record.
     pub durable_seq: Option<u64>,
-    /// The node's early phase.
-    pub early: Option<EarlyPhase>,
     /// Whether the node has granted a reservation to another one.
     pub peer_restarts: bool,
     /// Whether a rewind has locked a volume of the service.
@@ -91,15 +89,6 @@ pub struct NodeView {
     pub write_leases: Vec<WriteLease>,
     /// The other data nodes.
     pub peers: Vec<Peer>,
-}
-
-/// An early phase (E1).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct EarlyPhase {
-    /// Identifies the phase.
-    pub since_ms: u64,
-    /// Whether all early writes are committed.
-    pub is_committed: bool,
 }
 
 /// A volume's write lease (W1).

@@ -226,7 +226,6 @@ impl Bench {
                 }];
                 service.silence = Silence::Confirmed;
             }
-            Action::StartEarly(_) => service.run = Run::Started,
             Action::Stop { .. } | Action::Discard(_) if service.run != Run::Stopped => {
                 service.run = Run::Stopping
             }

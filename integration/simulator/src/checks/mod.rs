@@ -9,7 +9,6 @@
 pub(crate) mod batches;
 pub(crate) mod blocks;
 pub(crate) mod drains;
-pub(crate) mod early;
 mod exemption;
 pub(crate) mod fences;
 pub(crate) mod history;

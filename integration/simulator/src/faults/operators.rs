@@ -59,10 +59,10 @@ pub(super) fn promote_everywhere(c: &mut Cluster, rng: &mut Rng) -> bool {
     true
 }
 
-/// Crashes or isolates the Primary, lets another node serve early clients, and usually promotes
-/// that node. It may lack the Primary's last records. Does nothing in runs without early clients.
+/// Crashes or isolates the Primary, and usually promotes another node. That node may lack the
+/// Primary's last records.
 pub(super) fn lose_primary(c: &mut Cluster, rng: &mut Rng) -> bool {
-    let Some(primary) = c.primary().filter(|_| c.options.early) else {
+    let Some(primary) = c.primary().filter(|_| c.options.loses_primary) else {
         return false;
     };
     let count = c.options.nodes;

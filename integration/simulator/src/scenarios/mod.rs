@@ -14,7 +14,6 @@ mod config;
 mod damage;
 mod disk_faults;
 mod disk_stalls;
-mod early_start;
 mod empty_space;
 mod existing_image;
 mod failed_repair;
@@ -67,7 +66,6 @@ mod volumes;
 mod witness_rules;
 mod witness_votes;
 mod write_leases;
-mod write_leases_early;
 
 use replicator::io::{AdminCommand, AdminError, AdminResult};
 use replicator::view::{ConnectionState, DiskState};

@@ -1,6 +1,5 @@
 //! Reservations (R1 to R6): no other node is promoted while the Primary replaces its process.
 
-use super::early_start::early;
 use super::protocol_levels::at_level_zero;
 use super::write_leases::attached;
 use super::*;
@@ -49,24 +48,16 @@ fn reserved(seed: u64, options: Options) -> Cluster {
 
 #[test]
 fn the_holder_returns_after_several_leases_and_its_owner_reconnects() {
-    let (mut c, claim, _) = attached(1, early());
+    let (mut c, claim, _) = attached(1, Options::default());
     assert_eq!(c.reserve(A), Ok(()));
     c.stop_cleanly(A);
     assert!(c.promote(B, 3 * LEASE).is_err());
-    assert!(!c.run_until(LEASE, |c| c.nodes[B].view.serves_early()));
+    c.run_for(LEASE);
     c.restart(A);
     assert!(c.time_promotion(A) < LEASE / 2);
     c.release_reservation(A);
     c.reconnect_and_write(A, claim);
     c.finish_on(A);
-}
-
-#[test]
-fn no_early_phase_begins_under_a_reservation() {
-    let mut c = reserved(2, early());
-    c.crash(A, KILL);
-    assert!(!c.run_until(3 * LEASE, |c| c.nodes[B].view.serves_early()));
-    c.conclude();
 }
 
 #[test]

@@ -9,7 +9,6 @@ use super::options::Options;
 use super::tally::UndoTally;
 use crate::checks::blocks::BlockTransfers;
 use crate::checks::drains::Drains;
-use crate::checks::early::EarlyClients;
 use crate::checks::fences::Fences;
 use crate::checks::history::History;
 use crate::checks::progress::Progress;
@@ -38,8 +37,6 @@ use crate::rng::Streams;
 pub(super) struct Checkers {
     pub(super) transfers: BlockTransfers,
     pub(super) drains: Drains,
-    /// One for each node.
-    pub(super) early: Vec<EarlyClients>,
     /// By node.
     pub(super) published: [Option<Box<Published>>; NODES_MAX],
     pub(super) fences: Fences,
@@ -153,10 +150,6 @@ impl Cluster {
         };
         let volumes = cluster.options.first_volumes();
         cluster.history.log.set_first_volumes(volumes.clone());
-        cluster
-            .checks
-            .early
-            .resize_with(count, EarlyClients::default);
         for node in 0..count {
             let config = cluster.options.config(node);
             let disks = cluster.format(&config, false);

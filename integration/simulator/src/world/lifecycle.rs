@@ -122,11 +122,6 @@ impl Cluster {
             )
         });
         let mut replica = Replica::open(config, recovered, memory, now, seed);
-        let supervised = replicator::event::Event::Supervised {
-            starts_early: self.options.early,
-            promotes: false,
-        };
-        replica.on_event(now, supervised);
         let is_wanted = self.options.continues_alone;
         self.nodes[node].continues_alone = is_wanted;
         replica.on_event(now, replicator::event::Event::ContinueAlone(is_wanted));

@@ -25,8 +25,8 @@ pub(crate) struct Options {
     /// The time after which an absent node is dropped automatically, or 0 for never.
     pub(crate) drop_after_ms: u32,
     pub(crate) without_room: WithoutRoom,
-    /// Whether clients are served while the lease of a lost Primary runs out.
-    pub(crate) early: bool,
+    /// Whether the faults include a lost Primary, with a promotion at the end of its lease.
+    pub(crate) loses_primary: bool,
     /// Whether the only member continues without votes.
     pub(crate) continues_alone: bool,
     /// Whether one of two data nodes hands over its vote when it stops, as under Pacemaker.
@@ -68,7 +68,7 @@ impl Default for Options {
             requests_max: 32,
             drop_after_ms: 0,
             without_room: WithoutRoom::Wait,
-            early: false,
+            loses_primary: false,
             continues_alone: false,
             hands_over_vote: false,
             shares: [2048, 2048, 2048, 1024],

@@ -93,14 +93,9 @@ impl Cluster {
         (!nodes.is_empty()).then(|| self.rng.owners.pick(&nodes))
     }
 
-    /// Takes a lease if that is due, and at times on a node that serves early.
+    /// Takes a lease if that is due.
     fn maybe_take(&mut self, index: usize, is_due: bool) {
-        let early = self
-            .nodes
-            .iter()
-            .find(|n| n.is_up() && n.view.serves_early());
-        let early = early.map(|n| n.index).filter(|_| self.rng.owners.chance(3));
-        let Some(node) = early.or_else(|| is_due.then(|| self.choose_server()).flatten()) else {
+        let Some(node) = is_due.then(|| self.choose_server()).flatten() else {
             return;
         };
         let (owner, rng) = (&self.owners.all[index], &mut self.rng.owners);
@@ -108,7 +103,7 @@ impl Cluster {
             let claim = rng.pick(&owner.claims);
             return self.reconnect(index, claim);
         }
-        let take_over = rng.chance(if early.is_some() { 85 } else { 40 });
+        let take_over = rng.chance(40);
         let id = if self.owners.rewind && rng.chance(30) {
             self.begin_take_as(node, owner.volume, Taking::ForRewind)
         } else {

@@ -6,7 +6,6 @@ use replicator::Replica;
 use replicator::io::{Answer, ClientError};
 use replicator::memory::Buffer;
 use replicator::types::Time;
-use replicator::view::Role;
 
 use super::cluster::Cluster;
 use crate::checks::{blocks, limits, write_order};
@@ -135,21 +134,14 @@ impl Cluster {
         self.operations += 1;
         self.hash.number(self.now);
         self.hash.number(id << 1 | u64::from(result.is_ok()));
-        // An early answer takes no time, so a database would send thousands of writes meanwhile.
         if let Some(client) = request.client.filter(|c| self.clients.returns_at_once(*c))
             && request.is_write()
             && result.is_ok()
-            && !self.checks.early[node].is_early()
         {
             let pause = self.rng.clients.between(10 * US, 120 * US);
             self.after(pause, Event::Return(client));
         }
-        let early = &mut self.checks.early[node];
         match result {
-            Ok(answer) if early.is_early() => {
-                early.on_reply(&request, &answer, &self.history.log);
-                self.history.write_leases.on_early_answer(&request);
-            }
             Ok(answer) => self.check_answer(&request, answer),
             Err(_) => {
                 let n = &self.nodes[node];
@@ -272,14 +264,6 @@ impl Cluster {
         n.accepting = false;
         self.writers.close_all(node);
         history.write_leases.on_clients_dropped(node, self.now);
-        // Early writes may survive only if the node has led.
-        for stamp in self.checks.early[node].take_all(node, &history.batches, &history.log) {
-            if n.view.role == Role::Primary {
-                history.oracle.mark_in_doubt(stamp, n.view.epoch.0);
-            } else {
-                history.oracle.discard(stamp);
-            }
-        }
         for id in self.clients.open_at(node) {
             self.drop_request(id);
         }

@@ -202,7 +202,6 @@ impl Cluster {
         n.lacks_quorum = view.suspended != Suspended::No && !view.quorum;
         // A peer that becomes a member by a record of this turn is sent that record in this turn.
         n.view.peers.clone_from(&view.peers);
-        self.checks.early[node].on_turn(&n.view, view);
         if !self.history.log.is_unrecoverable() {
             leases::check_lease_is_kept(&self.nodes, node, view);
         }
@@ -215,18 +214,15 @@ impl Cluster {
         if view.suspended != Suspended::User {
             self.checks.drains.on_release(node);
         }
-        let early = view.early.filter(|_| view.role == Role::Primary);
-        // The node serves only after its early writes and its volume changes, and the config may
-        // change meanwhile.
+        // The node serves only after its volume changes, and the config may change meanwhile.
         let changes_config = view.role == Role::Primary && view.changing;
-        if view.serving || changes_config || early.is_some_and(|e| !e.committed) {
+        if view.serving || changes_config {
             let history = &mut self.history;
             history
                 .votes
                 .on_lead(&self.nodes[node], epoch, &self.nodes, &history.log);
         }
-        // Early clients continue even while exports wait for a change of the volumes.
-        if view.serving || early.is_some_and(|e| e.committed) {
+        if view.serving {
             self.nodes[node].term = epoch;
             let is_new = epoch > self.history.log.newest_epoch();
             self.history.log.on_serve(node, epoch);
@@ -303,12 +299,9 @@ impl Cluster {
     fn after_outputs(&mut self, node: usize, view: View) {
         let (checks, history) = (&mut self.checks, &mut self.history);
         history.log.on_commit(node, view.committed.0);
-        self.nodes[node].accepting |= view.serving || view.serves_early();
+        self.nodes[node].accepting |= view.serving;
         self.nodes[node].view = view;
         let (nodes, n, log) = (&self.nodes, &self.nodes[node], &history.log);
-        for stamp in checks.early[node].take_committed(node, &n.view, &history.batches, log) {
-            history.oracle.acknowledge(stamp, self.now);
-        }
         history.write_leases.on_turn_end(n, self.now, log);
         history.reservations.check_voters(n, nodes, self.now, log);
         checks.verifications.on_turn_end(n, nodes, log);

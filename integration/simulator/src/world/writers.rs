@@ -192,9 +192,8 @@ impl Cluster {
         match result {
             Ok(writer) => {
                 (connection.state, connection.writer) = (State::Open, Some(writer));
-                let (batches, log) = (&history.batches, &history.log);
                 let checker = &mut history.write_leases;
-                checker.on_accept(n, (id, &connection), batches, log);
+                checker.on_accept(n, (id, &connection), &history.log);
                 self.end_earlier_writes(&connection);
             }
             Err(why) => {
@@ -224,7 +223,7 @@ impl Cluster {
     /// Tells the oracle that the writes of a connection's predecessors take effect now or never.
     fn end_earlier_writes(&mut self, connection: &Connection) {
         let view = &self.nodes[connection.node].view;
-        if view.role != Role::Primary || view.serves_early() {
+        if view.role != Role::Primary {
             return;
         }
         for request in self.clients.requests.values() {

@@ -130,7 +130,7 @@ fn objects(status: &Status) -> Objects {
             ("quorum", status.quorum.into()),
             ("fenced", status.fenced.into()),
             ("suspended", status.suspended.as_str().into()),
-            ("early", status.early.map(|e| e.committed).into()),
+            ("early", None::<bool>.into()),
             ("health", status.health.as_str().into()),
             ("health_reason", status.health_reason.clone().into()),
             ("notice", status.notice.clone().into()),

@@ -75,8 +75,8 @@ pub use replicator::status::{
 };
 pub use silence::{Silence, SilenceKind};
 pub use status::{
-    EarlyStatus, IntegrityStatus, JournalStatus, Limits, MemoryStatus, PeerStatus, RestartStatus,
-    SeqStatus, Status, VolumeStatus, WriteLeaseStatus, WriterStatus,
+    IntegrityStatus, JournalStatus, Limits, MemoryStatus, PeerStatus, RestartStatus, SeqStatus,
+    Status, VolumeStatus, WriteLeaseStatus, WriterStatus,
 };
 pub use verdict::Stopping;
 pub use verdict::{Cause, Judgement};

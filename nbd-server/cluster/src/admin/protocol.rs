@@ -533,10 +533,6 @@ pub struct Lease {
     pub number: u32,
     /// The export name that claims the lease: the volume's name, `@`, and opaque text.
     pub export: String,
-    /// The early phase in which the lease was taken, as `early.since_ms` of the status. Such a
-    /// lease is provisional until that phase is committed.
-    #[serde(default)]
-    pub early_since_ms: Option<u64>,
 }
 
 /// A completed restart.

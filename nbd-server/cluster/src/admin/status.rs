@@ -65,9 +65,9 @@ pub struct Status {
     /// own.
     #[serde(default)]
     pub certificate_ends: Option<u64>,
-    /// The state of an early start; null if there is none.
-    #[serde(default)]
-    pub early: Option<EarlyStatus>,
+    /// Always null. Scripts for 0.7.0 read this key.
+    #[serde(skip_deserializing)]
+    pub early: (),
     /// The bounded resources and their usage.
     pub limits: Limits,
     /// The counts of damaged blocks since the start.
@@ -96,16 +96,6 @@ impl Status {
         let mut peers = self.peers.iter();
         peers.any(|peer| peer.name == name && peer.connection == Connection::Connected)
     }
-}
-
-/// An early start: local clients are served while the lease of a lost Primary runs out.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EarlyStatus {
-    /// When the early start began, in milliseconds since the host booted. A new value means that
-    /// the clients of the previous early start were disconnected.
-    pub since_ms: u64,
-    /// Whether this node has become Primary and has committed all early writes.
-    pub committed: bool,
 }
 
 /// A volume's write lease.

@@ -137,7 +137,7 @@ impl Config {
         })
     }
 
-    /// A `unit` or `command` waits for a restart, because an early start is set up only then.
+    /// A `unit` or `command` waits for a restart, which `auto-failover` follows with its own.
     /// `[service]` does not: with two hosts alone, a restart would interrupt that service.
     fn compare_services(&self, file: &mut Self, changes: &mut Changes) {
         let is_scripted = |config: &Self| config.failover.is_some() && config.service.is_none();

@@ -92,7 +92,7 @@ pub const TABLE: &[Row] = &[
         start: "Applies it",
         keys: &[
             "default_memory", "node.run_dir", "node.daemon", "policy.memory", "failover.command",
-            "failover.unit", "failover.early", "failover.start_delay_ms", "failover.stop_timeout_ms",
+            "failover.unit",  "failover.start_delay_ms", "failover.stop_timeout_ms",
             "watchdog.device", "watchdog.after_ms",
         ],
         files: &[],
@@ -106,7 +106,7 @@ pub const TABLE: &[Row] = &[
             "policy.disk_timeout_ms",
             "policy.drop_after_ms", "policy.disconnect_clients_after_ms",
             "policy.resync_without_room", "fencing.handler", "fencing.timeout_ms", "backup.keep",
-            "backup.keep_months",
+            "backup.keep_months", "failover.early",
         ],
         files: &[],
     },

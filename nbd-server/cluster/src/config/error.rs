@@ -301,11 +301,6 @@ pub enum Refusal {
     /// `[failover]` has both `command` and `unit`.
     #[error("unit: command is also set; keep only one of the two")]
     TwoServices,
-    /// `[failover]` has `early = true` with a unit. Only a command can be started early.
-    #[error(
-        "unit: early = true needs a command, because a unit cannot be told when the node becomes Primary; replace unit with command, or remove early"
-    )]
-    EarlyUnit,
     /// `[service]` has an invalid value, or `[failover]` contradicts it. This variant is no
     /// interface.
     #[error("{0}")]

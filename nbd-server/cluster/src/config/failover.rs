@@ -24,9 +24,6 @@ pub struct Failover {
     pub start_delay: Duration,
     /// The time limit for stopping the service while the lease is still valid.
     pub stop_timeout: Duration,
-    /// Whether the service starts while the lost Primary's lease is still running. The service must
-    /// not contact other hosts until it is told that its node is Primary.
-    pub early: bool,
 }
 
 /// The service that `replctl auto-failover` starts and stops.
@@ -43,13 +40,10 @@ pub(super) fn failover(root: &Table<'_>) -> Result<Option<Failover>> {
         return Ok(None);
     };
     table.reject_unknown_keys(&keys::FAILOVER)?;
-    let early = table.opt_bool("early", "early = true or early = false")?;
-    let early = early.unwrap_or(false);
     let command = table.opt_text("command", "command = \"/usr/local/sbin/pbx\"")?;
     let unit = table.opt_text("unit", "unit = \"pbx.target\"")?;
     let service = match (command, unit) {
         (Some(command), None) => Service::Command(table.path("command", &command)?),
-        (None, Some(unit)) if early => return table.refuse(&unit.span, Refusal::EarlyUnit),
         (None, Some(unit)) if is_unit(unit.value) => Service::Unit(unit.value.to_owned()),
         (None, Some(unit)) => {
             let known = "the name of a unit, for example \"pbx.target\"";
@@ -63,7 +57,7 @@ pub(super) fn failover(root: &Table<'_>) -> Result<Option<Failover>> {
             );
         }
     };
-    let mut failover = with_times(&table, service, early)?;
+    let mut failover = with_times(&table, service)?;
     if matches!(failover.service, Service::Unit(_)) && table.get("start_delay_ms").is_none() {
         failover.start_delay = UNIT_START_DELAY;
     }
@@ -78,7 +72,6 @@ pub(super) fn implied(root: &Table<'_>, resource: &str) -> Result<Failover> {
             service,
             start_delay: Duration::from_millis(START_DELAY.default.into()),
             stop_timeout: Duration::from_millis(STOP_TIMEOUT.default.into()),
-            early: false,
         });
     };
     table.reject_unknown_keys(&keys::FAILOVER)?;
@@ -89,14 +82,10 @@ pub(super) fn implied(root: &Table<'_>, resource: &str) -> Result<Failover> {
             return table.refuse(&value.span(), Refusal::Service(text));
         }
     }
-    if table.opt_bool("early", "early = false")? == Some(true) {
-        let text = "early: the service of [service] never starts early; remove early";
-        return table.refuse(&table.span, Refusal::Service(text.to_owned()));
-    }
-    with_times(&table, service, false)
+    with_times(&table, service)
 }
 
-fn with_times(table: &Table<'_>, service: Service, early: bool) -> Result<Failover> {
+fn with_times(table: &Table<'_>, service: Service) -> Result<Failover> {
     Ok(Failover {
         service,
         start_delay: table.milliseconds("start_delay_ms", "start_delay_ms = 0", &START_DELAY)?,
@@ -105,7 +94,6 @@ fn with_times(table: &Table<'_>, service: Service, early: bool) -> Result<Failov
             "stop_timeout_ms = 60000",
             &STOP_TIMEOUT,
         )?,
-        early,
     })
 }
 

@@ -532,8 +532,8 @@ const PROVIDER: Key = Key {
 pub(super) const SERVICE: Section = Section {
     header: "[service]",
     about: "The parts of a service that `replctl auto-failover` sets up on the Primary. \
-            `replctl protect` writes this table. It implies `[failover]`, and excludes `unit`, \
-            `command` and `early` there. A list has up to 64 entries. After a change, run \
+            `replctl protect` writes this table. It implies `[failover]`, and excludes `unit` \
+            and `command` there. A list has up to 64 entries. After a change, run \
             `replctl adjust --all`.",
     keys: &[
         Key {
@@ -681,9 +681,7 @@ pub(super) const FAILOVER: Section = Section {
         },
         Key {
             name: "early",
-            about: "Starts `command` on the next node while a lost Primary's lease is still \
-                    running. Its writes can be discarded until it reads the line `primary` on \
-                    stdin, so it must not contact other hosts before that.",
+            about: "Has no effect, and can be removed.",
             values: BOOLEAN,
             unset: Unset::Literal("false"),
         },

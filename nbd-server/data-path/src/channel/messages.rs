@@ -13,7 +13,7 @@ use replicator::wire::numbers::Numbers;
 use replicator::write_lease::{Claim, ClaimRefusal, TakeRefusal};
 use tokio::sync::oneshot;
 
-use super::admission::{Admission, EarlyStart, Opening};
+use super::admission::{Admission, Opening};
 use super::client_id::ClientId;
 use super::error::AdminError;
 use crate::nbd::Terms;
@@ -144,12 +144,10 @@ pub enum ToData {
         volume: VolumeId,
         /// The terms.
         taking: Taking,
-        /// The early start that the caller belongs to.
-        start: Option<EarlyStart>,
         /// When to stop waiting for the commit.
         deadline: Time,
         /// Answered at once.
-        decision: oneshot::Sender<Result<Granted, TakeRefusal>>,
+        decision: oneshot::Sender<Result<Claim, TakeRefusal>>,
         /// Answered only after a grant.
         committed: AnswerSender,
     },
@@ -249,15 +247,6 @@ pub type AnswerSender = oneshot::Sender<Result<(), AdminError>>;
 /// The caller's side of the answer to a command. It fails if the data thread has ended. Dropping
 /// it does not cancel the command.
 pub type AnswerReceiver = oneshot::Receiver<Result<(), AdminError>>;
-
-/// A lease that the core has granted, but not necessarily committed.
-#[derive(Clone, Copy, Debug)]
-pub struct Granted {
-    /// The claim with which the lease's holder connects.
-    pub claim: Claim,
-    /// The start of the early phase, if the lease is provisional.
-    pub early_since: Option<Time>,
-}
 
 /// A message from the data thread to the control thread.
 #[derive(Debug)]

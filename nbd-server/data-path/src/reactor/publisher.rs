@@ -203,7 +203,6 @@ impl Publisher {
             || last.health_reason != view.health_reason
             || last.notice != view.notice
             || last.serving != view.serving
-            || last.early != view.early
             || last.disk_state != view.disk_state
             || last.verify.by != view.verify.by
             || last.verify.ended != view.verify.ended

@@ -6,9 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-use data_path::channel::{
-    Command, DataHandle, EarlyStart, Opening, Snapshot, Stream, Taking, ToData,
-};
+use data_path::channel::{Command, DataHandle, Opening, Snapshot, Taking, ToData};
 use data_path::nbd::exports::{CLAIM_SEPARATOR, ExportQuery};
 use repl_cluster::admin::lease::{KnownRecord, Lease};
 use repl_cluster::admin::{AdminError, ExitCode, WriteLeaseStatus};
@@ -122,22 +120,20 @@ impl Clients {
         }
     }
 
-    /// Takes a volume's lease for the program on this host that is connected through `caller`.
+    /// Takes a volume's lease for a program on this host.
     /// Returns `None` if the resource's feature level has no write leases.
     pub(crate) async fn take_lease(
         &self,
         (name, taking): (&str, Taking),
-        caller: Option<&Stream>,
         timeout_ms: u64,
     ) -> Result<Option<Lease>, AdminError> {
-        let start = caller.and_then(|stream| self.early_start_of(stream));
         self.cx.await_first_snapshot().await;
         if self.cx.snapshot().view.level < replicator::write_lease::WRITE_LEASE_LEVEL {
             return Ok(None);
         }
-        self.serving(start).map_err(|why| self.not_serving(why))?;
+        self.serving().map_err(|why| self.not_serving(why))?;
         let (volume, name) = self.writable_volume(name)?;
-        self.grant((volume, &name), taking, start, timeout_ms).await
+        self.grant((volume, &name), taking, timeout_ms).await
     }
 
     /// Asks the data thread for a lease, and waits until that is committed.
@@ -145,7 +141,6 @@ impl Clients {
         &self,
         (volume, name): (VolumeId, &str),
         taking: Taking,
-        start: Option<EarlyStart>,
         timeout_ms: u64,
     ) -> Result<Option<Lease>, AdminError> {
         let deadline = deadline_in(timeout_ms);
@@ -153,13 +148,12 @@ impl Clients {
         self.cx.data.send(ToData::TakeLease {
             volume,
             taking,
-            start,
             deadline,
             decision,
             committed,
         });
-        let granted = match await_data_thread(decided, ANSWER_TIMEOUT).await? {
-            Ok(granted) => granted,
+        let claim = match await_data_thread(decided, ANSWER_TIMEOUT).await? {
+            Ok(claim) => claim,
             Err(TakeRefusal::Level) => return Ok(None),
             Err(refusal @ TakeRefusal::NoClient) => {
                 return Err(AdminError::new(
@@ -176,14 +170,13 @@ impl Clients {
                 );
                 return Err(AdminError::new(ExitCode::InUse, text));
             }
-            Err(refusal) => return Err(self.take_refusal(name, start, refusal)),
+            Err(refusal) => return Err(self.take_refusal(name, refusal)),
         };
         let timeout = time_until(deadline) + ANSWER_TIMEOUT;
         await_data_thread(answer, timeout).await??;
         Ok(Some(Lease {
-            number: granted.claim.number.0,
-            export: format!("{name}{CLAIM_SEPARATOR}{}", granted.claim),
-            early_since_ms: granted.early_since.map(|since| since.0 / 1_000_000),
+            number: claim.number.0,
+            export: format!("{name}{CLAIM_SEPARATOR}{claim}"),
         }))
     }
 
@@ -217,19 +210,14 @@ impl Clients {
         }
     }
 
-    fn take_refusal(
-        &self,
-        volume: &str,
-        start: Option<EarlyStart>,
-        refusal: TakeRefusal,
-    ) -> AdminError {
+    fn take_refusal(&self, volume: &str, refusal: TakeRefusal) -> AdminError {
         let TakeRefusal::Held {
             owner,
             is_connected,
             free_at,
         } = refusal
         else {
-            let why = self.serving(start).err();
+            let why = self.serving().err();
             return self.not_serving(why.unwrap_or_else(|| format!("{volume}: {refusal}")));
         };
         let owner = owner.map_or_else(|| "a removed node".to_owned(), |node| self.cx.name_of(node));
@@ -270,14 +258,13 @@ impl Clients {
         snapshot: &Snapshot,
         can_finish: impl Fn(LeaseNumber) -> Option<bool>,
     ) -> Vec<WriteLeaseStatus> {
-        let has_clients = snapshot.view.serving || snapshot.view.serves_early();
         let leases = snapshot.volumes.iter().filter_map(|(id, volume)| {
             let lease = snapshot.write_leases[usize::from(id.0)]?;
             Some(WriteLeaseStatus {
                 volume: volume.name.to_string(),
                 number: lease.claim.number.0,
                 owner: lease.owner.map(|owner| self.cx.name_of(owner)),
-                connected: has_clients.then_some(lease.is_connected),
+                connected: snapshot.view.serving.then_some(lease.is_connected),
                 known_record: lease.known_record(&snapshot.view).map(KnownRecord::of),
                 rewinding: lease.is_rewinding,
                 can_finish: can_finish(lease.claim.number),

@@ -41,7 +41,6 @@ impl Clients {
         self.grant(
             (volume, name),
             data_path::channel::Taking::ForRewind,
-            None,
             timeout_ms,
         )
         .await

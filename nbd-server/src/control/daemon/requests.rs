@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use data_path::channel::{Stream, Taking};
+use data_path::channel::Taking;
 use repl_cluster::admin::adjusted::{self, Line};
 use repl_cluster::admin::facts::Facts;
 use repl_cluster::admin::facts::topics::LAST_MOUNTS;
@@ -48,13 +48,9 @@ impl Handler for Daemon {
         }
     }
 
-    async fn answer(
-        &self,
-        request: Request,
-        caller: Option<&Stream>,
-    ) -> Result<Response, AdminError> {
+    async fn answer(&self, request: Request) -> Result<Response, AdminError> {
         let command_line = request.command();
-        let result = self.dispatch(request, caller).await;
+        let result = self.dispatch(request).await;
         if let Some(line) = command_line.filter(|_| result != Ok(Response::NoLeases {})) {
             self.cx.history.record_command(line, &result);
         }
@@ -105,16 +101,12 @@ impl Daemon {
             discard_points: false,
             may_lose: Vec::new(),
         };
-        if let Err(error) = self.answer(request, None).await {
+        if let Err(error) = self.answer(request).await {
             tracing::warn!("cannot reload the config file after SIGHUP: {error}");
         }
     }
 
-    async fn dispatch(
-        &self,
-        request: Request,
-        caller: Option<&Stream>,
-    ) -> Result<Response, AdminError> {
+    async fn dispatch(&self, request: Request) -> Result<Response, AdminError> {
         let reload = Reload {
             cx: &self.cx,
             trust: &self.trust,
@@ -238,9 +230,7 @@ impl Daemon {
                 } else {
                     Taking::IfFree
                 };
-                let lease = self
-                    .clients
-                    .take_lease((&volume, taking), caller, timeout_ms);
+                let lease = self.clients.take_lease((&volume, taking), timeout_ms);
                 Ok(lease.await?.map_or(Response::NoLeases {}, Response::Lease))
             }
             Request::AdoptClient {
@@ -249,9 +239,7 @@ impl Daemon {
                 timeout_ms,
             } => {
                 let taking = Taking::Adopting(socket_inode);
-                let lease = self
-                    .clients
-                    .take_lease((&volume, taking), caller, timeout_ms);
+                let lease = self.clients.take_lease((&volume, taking), timeout_ms);
                 Ok(lease.await?.map_or(Response::NoLeases {}, Response::Lease))
             }
             Request::Mark { name, timeout_ms } => {

@@ -8,7 +8,7 @@ use super::reads::Edges;
 use super::request::{Origin, Payload, Span, Work, Write};
 use super::shares::Share;
 use super::{Clients, Context, reject};
-use crate::io::{Answer, HEADER_BLOCKS};
+use crate::io::HEADER_BLOCKS;
 use crate::journal::log::LARGE_BLOCKS;
 use crate::memory::{Buffer, Memory, Purpose};
 use crate::replica::common::role::TermView;
@@ -92,11 +92,6 @@ impl<B: Buffer> Clients<B> {
         req: ReqId,
         write: Write<B>,
     ) {
-        if self.early.is_serving() {
-            self.early.buffer(write);
-            let slot = self.requests.insert(req, Work::Answer);
-            return self.finish(cx, slot, Answer::Done);
-        }
         // A pause may have ended just now, and the writes that have waited for it go first.
         if write.share().blocks >= LARGE_BLOCKS {
             self.parked.retry_all();

@@ -67,22 +67,19 @@ impl<B: Buffer> Clients<B> {
             }
             let extent = disk.overlay().first_overlap(volume, start, end);
             let applied_to = extent.map_or(end, |e| e.start.clamp(start, end));
-            let (first, blocks, holds) = if self.early.is_serving() || self.early.is_committing() {
-                // Buffered early writes are in neither the log nor the store.
-                (start, end - start, Holds::Anything)
-            } else if let Some((first, blocks)) = disk.sums().first_data(volume, start..applied_to)
-            {
-                (first, blocks, Holds::Anything)
-            } else {
-                let part = extent?.within(start, end);
-                let holds = match part.source {
-                    Source::Zero { may_deallocate } if part.seq <= disk.committed() => {
-                        Holds::Zeroes { may_deallocate }
-                    }
-                    Source::Zero { .. } | Source::Batch { .. } => Holds::Anything,
+            let (first, blocks, holds) =
+                if let Some((first, blocks)) = disk.sums().first_data(volume, start..applied_to) {
+                    (first, blocks, Holds::Anything)
+                } else {
+                    let part = extent?.within(start, end);
+                    let holds = match part.source {
+                        Source::Zero { may_deallocate } if part.seq <= disk.committed() => {
+                            Holds::Zeroes { may_deallocate }
+                        }
+                        Source::Zero { .. } | Source::Batch { .. } => Holds::Anything,
+                    };
+                    (part.start, part.blocks, holds)
                 };
-                (part.start, part.blocks, holds)
-            };
             start = first + blocks;
             Some(Unapplied {
                 start: first,
@@ -113,11 +110,7 @@ impl<B: Buffer> Clients<B> {
             return true;
         };
         let (volume, range) = (read.span.volume, read.span.blocks());
-        let may_read = self.early.is_serving()
-            || cx.role.is_established()
-                && !self.early.is_committing()
-                && is_committed(cx, volume, &range);
-        if !may_read {
+        if !cx.role.is_established() || !is_committed(cx, volume, &range) {
             return false;
         }
         let partial = read.blocks.take();
@@ -150,11 +143,7 @@ impl<B: Buffer> Clients<B> {
         let Some(span) = self.requests.read_mut(slot).map(|read| read.span) else {
             return;
         };
-        let offset = blocks.range().start * BLOCK_BYTES_U64;
-        let mut buffer = blocks.into_buffer();
-        if self.early.is_serving() {
-            self.early.overlay(span.volume, offset, buffer.bytes_mut());
-        }
+        let buffer = blocks.into_buffer();
         let length = usize::try_from(span.length).expect("1 MiB at most");
         self.finish(
             cx,

@@ -113,8 +113,6 @@ pub(crate) enum Origin {
     /// A client without a claim.
     Plain,
     Writer(WriterId),
-    /// An early phase has answered the write, so it no longer depends on any connection.
-    Buffered,
 }
 
 #[derive(Debug)]
@@ -212,12 +210,6 @@ impl<B> Requests<B> {
 
     pub(super) fn is_used(&self, slot: u32) -> bool {
         !matches!(self.work(slot), Work::Free)
-    }
-
-    pub(super) fn contains(&self, req: ReqId) -> bool {
-        self.slots
-            .iter()
-            .any(|s| s.req == req && !matches!(s.work, Work::Free))
     }
 
     pub(super) fn insert(&mut self, req: ReqId, work: Work<B>) -> u32 {

@@ -1,8 +1,8 @@
 //! Write leases (W1 to W11): who may take one, whose claim is served, and when a lease ends.
 //!
 //! Every change first goes into a pending copy of the table. No write is admitted while there is
-//! one, so its record precedes all writes that depend on the change. In an early phase the copy
-//! stays pending until the term begins. `writers` connects this state with the requests.
+//! one, so its record precedes all writes that depend on the change. `writers` connects this state
+//! with the requests.
 
 use std::collections::VecDeque;
 
@@ -31,8 +31,6 @@ const OWNER_WAIT_NS: u64 = 3_000_000_000;
 pub(crate) enum Service {
     /// The node knows of no working Primary.
     None,
-    /// The node is in an early phase.
-    Early,
     /// The node's history has a Primary, but this node does not serve.
     Elsewhere,
     /// The node is Primary with open exports and a valid lease, in a term that began at this time.
@@ -59,12 +57,6 @@ struct Usage {
     was_served: bool,
     /// When the owner last took the lease or lost its connection.
     seen_at: Time,
-    /// The lease that the running early phase has granted.
-    provisional: Option<Claim>,
-    /// Whether a write was answered under `provisional`.
-    has_early_writes: bool,
-    /// The last provisional lease whose phase was cancelled.
-    discarded: Option<Claim>,
 }
 
 /// An operator who waits for a change to be committed.
@@ -176,10 +168,8 @@ impl Leases {
         taking: Taking,
     ) -> Result<Claim, TakeRefusal> {
         let (me, now) = (env.me(), env.now());
-        let serves_since = match service {
-            Service::Primary(since) => since,
-            Service::Early if taking != Taking::ForRewind => now,
-            _ => return Err(TakeRefusal::NotServing),
+        let Service::Primary(serves_since) = service else {
+            return Err(TakeRefusal::NotServing);
         };
         if taking != Taking::ForRewind && self.is_rewinding(disk, volume) {
             return Err(TakeRefusal::Rewinding);
@@ -212,17 +202,12 @@ impl Leases {
         let claim = table
             .grant(volume, history, (&name, disk.fences().of(me)), env.random())
             .ok_or(TakeRefusal::Exhausted)?;
-        let is_early = service == Service::Early;
-        if is_early && !planted!(EarlyLeaseActiveAtOnce) {
-            table.set_state(volume, LeaseState::Provisional);
-        } else if taking == Taking::ForRewind {
+        if taking == Taking::ForRewind {
             table.set_state(volume, LeaseState::Rewinding);
         }
         self.end(env, disk, volume, "the volume is attached anew");
         self.pending = Some(table);
-        let usage = &mut self.usage[usize::from(volume.0)];
-        usage.seen_at = now;
-        (usage.provisional, usage.has_early_writes) = (is_early.then_some(claim), false);
+        self.usage[usize::from(volume.0)].seen_at = now;
         env.info(format!(
             "this node takes write lease {} of volume {}",
             claim.number,
@@ -263,11 +248,6 @@ impl Leases {
             .then(|| lease.claim(disk.superblock().history))
     }
 
-    /// Whether the running early phase has granted `claim`.
-    pub(super) fn is_provisional(&self, claim: Claim) -> bool {
-        self.usage.iter().any(|u| u.provisional == Some(claim))
-    }
-
     /// Answers `operator` once all changes so far are committed.
     pub(super) fn await_commit<M: Memory>(
         &mut self,
@@ -304,8 +284,7 @@ impl Leases {
         ));
     }
 
-    /// Ends the leases that a fence, a forced promotion or a cancelled early phase has made void
-    /// (W6).
+    /// Ends the void leases (W6).
     fn end_void<M: Memory>(&mut self, env: &mut Env<M>, disk: &Disk<M>) {
         let (table, history) = (*self.newest(disk), disk.superblock().history);
         for (volume, lease) in table.iter() {
@@ -317,9 +296,7 @@ impl Leases {
                 "a node was promoted by force"
             } else if owner_of(env, lease).is_some_and(is_fenced) && !planted!(FenceKeepsLease) {
                 "its owner was fenced"
-            } else if lease.state == LeaseState::Provisional
-                && self.usage(volume).provisional != Some(lease.claim(history))
-            {
+            } else if lease.state == LeaseState::Provisional {
                 "its early start was not completed"
             } else {
                 continue;
@@ -330,18 +307,15 @@ impl Leases {
     }
 
     /// Whether the owner of the volume's lease is connected, or may be about to connect (W5).
-    /// `term_began_at` is `None` in an early phase, which serves only its own leases.
     pub(crate) fn expects_owner<M: Memory>(
         &self,
         disk: &Disk<M>,
-        (now, term_began_at): (Time, Option<Time>),
+        (now, term_began_at): (Time, Time),
         volume: VolumeId,
     ) -> bool {
         let usage = self.usage(volume);
-        let can_connect = term_began_at.is_some() || usage.provisional.is_some();
-        let absent_since = usage.seen_at.max(term_began_at.unwrap_or_default());
+        let absent_since = usage.seen_at.max(term_began_at);
         self.newest(disk).get(volume).is_live()
-            && can_connect
             && (usage.writer.is_some() || now < absent_since.after(OWNER_WAIT_NS))
     }
 
@@ -368,11 +342,6 @@ impl Leases {
         self.end(env, disk, volume, reason);
     }
 
-    /// Notes that the owner's write is answered from memory.
-    pub(super) fn on_early_write(&mut self, volume: VolumeId) {
-        self.usage[usize::from(volume.0)].has_early_writes = true;
-    }
-
     /// Decides whether a connection with `claim` may use a volume (W3).
     pub(crate) fn check<M: Memory>(
         &self,
@@ -385,25 +354,18 @@ impl Leases {
             // A node without a Primary may be the one that a forced promotion left behind.
             return Err(match service {
                 Service::Primary(_) | Service::Elsewhere => ClaimRefusal::OtherHistory,
-                Service::None | Service::Early => ClaimRefusal::NotServing,
+                Service::None => ClaimRefusal::NotServing,
             });
         }
-        let (usage, committed) = (self.usage(volume), committed_table(disk));
+        let committed = committed_table(disk);
         let lasts = self.newest(disk).get(volume).backs(claim);
-        if usage.provisional == Some(claim) {
-            return match service {
-                _ if !lasts => Err(ClaimRefusal::Ended),
-                Service::Early if !usage.has_early_writes => Ok(()),
-                _ => Err(ClaimRefusal::Undecided),
-            };
-        }
         let is_primary = matches!(service, Service::Primary(_));
         // A Secondary's stores may lag behind a change of the slots, so all slots are searched.
         let is_over = claim.number <= committed.highest() && committed.volume_of(claim).is_none();
         if is_over && is_primary && planted!(LowerLeaseServed) {
             return Ok(());
         }
-        if is_over || usage.discarded == Some(claim) {
+        if is_over {
             return Err(ClaimRefusal::Ended);
         }
         if !is_primary {
@@ -493,30 +455,10 @@ impl Leases {
         self.events.pop_front()
     }
 
-    /// Makes the leases of the early phase active. All its writes must have their place in the log
-    /// (W8).
-    pub(super) fn activate_provisional<M: Memory>(&mut self, disk: &Disk<M>) {
-        for (volume, lease) in self.newest(disk).iter() {
-            let is_own = self
-                .usage(volume)
-                .provisional
-                .is_some_and(|c| lease.backs(c));
-            if is_own && lease.state == LeaseState::Provisional {
-                self.edit(disk).set_state(volume, LeaseState::Active);
-            }
-        }
-    }
-
-    /// Leaves the fate of the early phase's leases to the log, which has all of its writes.
-    pub(super) fn on_early_writes_appended(&mut self) {
-        self.usage.iter_mut().for_each(|u| u.provisional = None);
-    }
-
     pub(super) fn on_term_began(&mut self, epoch_record: RecordId, is_continuation: bool) {
         self.epoch_record = epoch_record;
         for usage in &mut self.usage {
-            // The writers of an early phase stay connected.
-            usage.was_served &= is_continuation || usage.writer.is_some();
+            usage.was_served &= is_continuation;
         }
         self.has_opened &= is_continuation;
         self.checked_marks = None;
@@ -567,8 +509,6 @@ impl Leases {
             if usage.writer.take().is_some() {
                 usage.seen_at = env.now();
             }
-            usage.was_served &= usage.provisional.is_none();
-            usage.discarded = usage.provisional.take().or(usage.discarded);
         }
         (self.pending, self.checked_marks) = (None, None);
         self.events.clear();
@@ -595,21 +535,14 @@ impl Leases {
             && Configs::of(disk).level() >= KNOWN_RECORD_LEVEL;
         let mut views = [None; VOLUMES_MAX];
         for ((volume, usage), view) in (0..).map(VolumeId).zip(&self.usage).zip(&mut views) {
-            let table = match usage.provisional {
-                Some(_) => self.newest(disk),
-                None => committed,
-            };
-            let lease = table.get(volume);
-            let lasts = lease.is_live() && table.is_of(history) || lease.is_rewinding();
+            let lease = committed.get(volume);
+            let lasts = lease.is_live() && committed.is_of(history) || lease.is_rewinding();
             *view = lasts.then(|| LeaseView {
                 is_rewinding: lease.is_rewinding(),
                 claim: lease.claim(history),
                 owner: owner_of(env, lease),
                 is_connected: usage.writer.is_some(),
-                is_provisional: lease.state == LeaseState::Provisional
-                    || usage.provisional.is_some(),
-                served_in: (reports_records && usage.was_served && usage.provisional.is_none())
-                    .then_some(self.epoch_record),
+                served_in: (reports_records && usage.was_served).then_some(self.epoch_record),
             });
         }
         views

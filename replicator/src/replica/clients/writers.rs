@@ -25,20 +25,14 @@ impl<B: Buffer> Clients<B> {
         volume: VolumeId,
         taking: Taking,
     ) -> Result<Claim, TakeRefusal> {
-        if service == Service::Early {
-            // The pending table continues this log, and no other.
-            self.early.pin_log(cx.disk);
-        }
         let result = self.leases.take(cx.env, cx.disk, service, volume, taking);
         self.drop_writes_of_closed_writers();
         if result.is_ok() && taking == Taking::ForRewind {
             // The write of a plain client would otherwise land in the middle of the rewind (U10).
             self.drop_parked(|write, _| write.span.volume == volume);
         }
-        match result {
-            Ok(_) if service == Service::Early => cx.env.answer(operator, Ok(())),
-            Ok(_) => self.leases.await_commit(cx.disk, operator, deadline),
-            Err(_) => {}
+        if result.is_ok() {
+            self.leases.await_commit(cx.disk, operator, deadline);
         }
         result
     }
@@ -102,9 +96,6 @@ impl<B: Buffer> Clients<B> {
         if cx.role.is_established() && !cx.role.is_demoting() {
             self.leases.release(cx.env, cx.disk, claim);
             self.leases.await_commit(cx.disk, operator, deadline);
-        } else if self.leases.is_provisional(claim) {
-            self.leases.release(cx.env, cx.disk, claim);
-            cx.env.answer(operator, Ok(()));
         } else {
             // Only a Primary compares the volume, so any volume will do.
             let result = match self.leases.check(cx.disk, service, VolumeId(0), claim) {
@@ -204,10 +195,8 @@ impl<B: Buffer> Clients<B> {
         origin: Origin,
         volume: VolumeId,
     ) {
-        match origin {
-            Origin::Plain => self.leases.on_plain_write(cx.env, cx.disk, volume),
-            Origin::Writer(_) if self.early.is_serving() => self.leases.on_early_write(volume),
-            Origin::Writer(_) | Origin::Buffered => {}
+        if origin == Origin::Plain {
+            self.leases.on_plain_write(cx.env, cx.disk, volume);
         }
     }
 
@@ -216,9 +205,6 @@ impl<B: Buffer> Clients<B> {
         let Some(&table) = self.leases.pending() else {
             return true;
         };
-        if planted!(EarlyLeaseBehindWrites) && self.has_unadmitted_early_writes() {
-            return true;
-        }
         let record = self.append_like_write(cx, Control::WriteLeases(&table));
         record
             .inspect(|seq| self.leases.on_appended(*seq))

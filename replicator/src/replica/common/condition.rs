@@ -63,8 +63,6 @@ pub(crate) enum Action {
     ServeBlocks,
     /// Start a verification, or take part in one.
     Verify,
-    /// Serve local clients before a promotion.
-    ServeEarly,
     /// As Primary, change the membership or the volumes, or hold writes.
     Administer,
     /// Discard this node's data.
@@ -98,29 +96,29 @@ impl Condition {
         match self {
             Self::Failed => &[
                 Connect, Vote, Follow, Campaign, Lead, Force, Fence, TakeRecords, Resync,
-                ServeBlocks, Verify, ServeEarly, Administer, Invalidate, Summarize,
+                ServeBlocks, Verify, Administer, Invalidate, Summarize,
             ],
             Self::Witness => &[
-                Campaign, Lead, Force, TakeRecords, Resync, ServeBlocks, Verify, ServeEarly,
+                Campaign, Lead, Force, TakeRecords, Resync, ServeBlocks, Verify,
                 Invalidate, Summarize,
             ],
             Self::Departing => &[
-                Vote, Campaign, Lead, Force, Fence, Verify, ServeEarly, Invalidate,
+                Vote, Campaign, Lead, Force, Fence, Verify, Invalidate,
             ],
             Self::Stopping => &[
-                Vote, Campaign, Lead, Force, Fence, TakeRecords, Verify, ServeEarly, Administer,
+                Vote, Campaign, Lead, Force, Fence, TakeRecords, Verify, Administer,
                 Invalidate,
             ],
             Self::Withholding   => &[Vote, Follow, Fence],
-            Self::Invalidating  => &[Connect, Vote, Campaign, Force, Fence, ServeEarly],
-            Self::Forking       => &[Connect, Vote, Fence, Verify, ServeEarly],
-            Self::Blank         => &[Force, Fence, ServeBlocks, Verify, ServeEarly],
+            Self::Invalidating  => &[Connect, Vote, Campaign, Force, Fence],
+            Self::Forking       => &[Connect, Vote, Fence, Verify],
+            Self::Blank         => &[Force, Fence, ServeBlocks, Verify],
             Self::ForeignStores => &[Resync],
             Self::Inconsistent  => &[Lead, Force, ServeBlocks],
             Self::Merging       => &[Vote, Lead, Force, ServeBlocks],
-            Self::Damaged       => &[Lead, ServeBlocks, Verify, ServeEarly],
-            Self::Resyncing     => &[Verify, ServeEarly, Summarize],
-            Self::Outdated      => &[ServeEarly],
+            Self::Damaged       => &[Lead, ServeBlocks, Verify],
+            Self::Resyncing     => &[Verify, Summarize],
+            Self::Outdated      => &[],
         }
     }
 

@@ -20,10 +20,6 @@ const DRIFT_PERCENT: u64 = 1;
 const RENEWAL_NS: u64 = 250_000_000;
 const RENEWALS_MAX: u64 = 20;
 
-/// With early start, a Primary counts as lost after a silence of the lease divided by this number
-/// (E1).
-pub(crate) const EARLY_SILENCE_DIVISOR: u64 = 4;
-
 /// A time span as the node that relies on it counts it.
 pub(crate) fn shortened_ns(span_ns: u64) -> u64 {
     span_ns * (100 - DRIFT_PERCENT) / 100

@@ -60,8 +60,7 @@ pub(crate) enum Exports {
     AwaitVolumes {
         lacks_room: bool,
     },
-    /// The writes of an early start (E3), or the end of void write leases (W6), are not committed
-    /// yet.
+    /// The end of void write leases (W6) is not committed yet.
     AwaitRecords,
 }
 

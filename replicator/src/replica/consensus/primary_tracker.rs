@@ -146,15 +146,6 @@ impl PrimaryTracker {
         }
     }
 
-    /// Whether all connected peers except `silent` have reported since the last heartbeat.
-    pub(crate) fn has_current_reports(&self, peers: &Peers, silent: Option<NodeId>) -> bool {
-        let mut others = peers
-            .iter()
-            .filter(|p| p.is_connected() && Some(p.node()) != silent);
-        self.probed_at >= self.heartbeat_at
-            && others.all(|p| p.report().is_some_and(|r| r.token >= self.probe_token))
-    }
-
     pub(crate) fn is_outdated(&self) -> bool {
         self.is_outdated
     }

@@ -4,10 +4,9 @@ use super::Replica;
 use super::role::Role;
 use crate::journal::batch::{BATCH_BLOCKS_MAX, DESCRIPTORS_MAX};
 use crate::memory::Memory;
-use crate::replica::clients::early::Window;
 use crate::replica::common::condition::{Condition, Conditions};
 use crate::replica::common::configs::Configs;
-use crate::replica::common::lease::{self, EARLY_SILENCE_DIVISOR};
+use crate::replica::common::lease;
 use crate::replica::common::local::{durable_config, is_blank, is_damaged, journal_floor};
 use crate::replica::common::peer::Peer;
 use crate::replica::common::role::RoleView;
@@ -105,7 +104,6 @@ impl<M: Memory> Replica<M> {
         role.is_established()
             && !role.is_demoting()
             && !self.exports_wait()
-            && !self.clients.is_committing_early_writes()
             && self.clients.leases().has_opened()
     }
 
@@ -185,14 +183,9 @@ impl<M: Memory> Replica<M> {
     /// When the newest Primary counts as overdue. The peers then exchange reports, so that its
     /// successor is known by the end of the lease.
     pub(super) fn primary_overdue_at(&self) -> Time {
-        let divisor = if self.clients.is_early_start_enabled() {
-            EARLY_SILENCE_DIVISOR
-        } else {
-            2
-        };
         self.tracker
             .heartbeat_at()
-            .after(lease::longest_ns(&self.disk) / divisor)
+            .after(lease::longest_ns(&self.disk) / 2)
     }
 
     /// Whether this node has lost contact with the Primary, and should ask its peers for their
@@ -206,22 +199,5 @@ impl<M: Memory> Replica<M> {
             && self.lifecycle.stop_request.is_none()
             && !is_blank(&self.disk)
             && self.peers.iter().any(Peer::is_connected)
-    }
-
-    /// The time in which an early phase may run. `None` on a Primary, and if early start is off.
-    pub(super) fn early_window(&self) -> Option<Window> {
-        if !self.clients.is_early_start_enabled() || self.role.leader().is_some() {
-            return None;
-        }
-        let connection = self
-            .role()
-            .live_upstream()
-            .and_then(|u| self.peers.get(u.node)?.connection());
-        let last_frame_at = connection.map(|c| c.received_at);
-        Some(Window::new(
-            lease::longest_ns(&self.disk),
-            self.tracker.heartbeat_at(),
-            last_frame_at,
-        ))
     }
 }

@@ -41,7 +41,7 @@ impl<M: Memory> Replica<M> {
             Exports::AwaitVolumes {
                 lacks_room: self.volume_changes.lacks_room(),
             }
-        } else if self.clients.is_committing_early_writes() || !self.clients.leases().has_opened() {
+        } else if !self.clients.leases().has_opened() {
             Exports::AwaitRecords
         } else {
             Exports::Ready

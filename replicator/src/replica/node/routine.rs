@@ -145,7 +145,6 @@ impl<M: Memory> Replica<M> {
             && !self.membership.has_departures()
             && self.volume_changes.is_idle(&self.disk, role)
             && !self.hold.holds_writes()
-            && !self.clients.is_serving_early()
             && self.invalidation.deadline().is_none()
             && self.block_server.is_idle()
             && self.verifier.is_idle(&self.disk)

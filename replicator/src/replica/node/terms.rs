@@ -73,7 +73,7 @@ impl<M: Memory> Replica<M> {
     /// it must be retried.
     fn begin_term(&mut self, epoch: Epoch, config: &ClusterConfig) -> bool {
         self.clients.close_batch(&mut self.disk);
-        let (tail, before, now) = (self.disk.log().tail().id, self.role(), self.env.now());
+        let (before, now) = (self.role(), self.env.now());
         if self
             .append_control_in(epoch, Control::Epoch(config))
             .is_none()
@@ -85,12 +85,9 @@ impl<M: Memory> Replica<M> {
         if !before.is_established() {
             self.disk.rebuild_overlay();
         }
-        self.clients.on_term_began(
-            &mut self.env,
-            &mut self.disk,
-            tail,
-            before.may_have_clients(),
-        );
+        let epoch_record = self.disk.log().tail().id;
+        self.clients
+            .on_term_began(epoch_record, before.may_have_clients());
         self.reservations
             .on_primary(&self.env, &mut self.disk, self.env.me());
         self.volume_changes.on_term_began();

@@ -56,8 +56,6 @@ impl<M: Memory> Replica<M> {
         timer(self.zeroer.deadline());
         // The end of a reservation, or the timeout of a request for one.
         timer(self.reservations.deadline());
-        // An early phase may start, or must end.
-        timer(self.early_window().and_then(|window| window.next_edge(now)));
         // A resync repeats a request or looks for space again.
         timer(self.resync.deadline(now, self.invalidation.is_discarding()));
         // The throttle releases the next answer, or memory may be free again.

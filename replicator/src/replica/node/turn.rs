@@ -11,13 +11,10 @@ use crate::memory::Memory;
 use crate::meta::config::ConfigAt;
 use crate::replica::clients::hold::Progress;
 use crate::replica::common::append::Control;
-use crate::replica::common::condition::Action;
 use crate::replica::common::configs::Configs;
-use crate::replica::common::local::is_fenced;
 use crate::replica::common::store_reads::Reader;
 use crate::replica::consensus::{membership, voter};
 use crate::types::{Epoch, Time};
-use crate::view::DiskState;
 
 impl<M: Memory> Replica<M> {
     /// Ends a turn. Each step uses the results of the steps before it, so one pass is enough.
@@ -120,7 +117,6 @@ impl<M: Memory> Replica<M> {
             clients.admit_parked(&mut cx);
         }
         self.advance_zeroing();
-        self.advance_early_start();
         self.clients.end_batch(&mut self.disk, self.env.now());
         self.disk.write_journal(&mut self.env);
         if !self.routine.is_on() {
@@ -301,26 +297,6 @@ impl<M: Memory> Replica<M> {
         {
             leader.repeat_heartbeat(&mut self.env, &self.disk, &mut self.peers);
         }
-    }
-
-    fn advance_early_start(&mut self) {
-        if !self.clients.is_early_start_enabled() {
-            return;
-        }
-        let (me, now) = (self.env.me(), self.env.now());
-        let is_eligible = self
-            .early_window()
-            .is_some_and(|window| window.contains(now))
-            && self.tracker.primary().is_some_and(|primary| primary != me)
-            && self.conditions().allow(Action::ServeEarly)
-            && !is_fenced(&self.disk, me)
-            && self.reservation_wait_ns(me) == 0
-            && self.disk.log().unapplied_volumes().is_empty()
-            && (self.status().disk_state() == DiskState::UpToDate || planted!(EarlyLogUnchecked));
-        let silent = self.role.upstream().map(|upstream| upstream.node);
-        let has_reports = is_eligible && self.tracker.has_current_reports(&self.peers, silent);
-        let (clients, mut cx) = self.lend_clients();
-        clients.poll_early(&mut cx, is_eligible, has_reports);
     }
 
     pub(super) fn advance_resync(&mut self) {

@@ -83,7 +83,6 @@ impl<M: Memory> Replica<M> {
         let obstacle = if self.hold.holds_writes() {
             "writes are held: run replctl resume-io first"
         } else if !self.is_serving() {
-            // The record must follow all answered writes, also those of an early start (E3).
             "this node does not serve yet: try again"
         } else {
             return Ok(());

@@ -51,7 +51,6 @@ impl<M: Memory> Replica<M> {
             health_reason: Sentence::default(),
             notice: Sentence::default(),
             serving: self.is_serving(),
-            early: self.clients.early_view(),
             disk_state: if self.lifecycle.has_conflict && !self.env.is_witness() {
                 DiskState::Consistent
             } else {

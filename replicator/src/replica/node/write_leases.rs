@@ -14,8 +14,7 @@ impl<M: Memory> Replica<M> {
     /// former owner's connection is closed.
     ///
     /// The claim is valid once the [`AdminReply`](crate::io::Output::AdminReply) for `id` reports
-    /// success. In an early phase that reply comes at once, and the caller must have checked that
-    /// the client belongs to the early start (E5).
+    /// success.
     ///
     /// # Errors
     /// If the lease cannot be taken. No reply follows then.
@@ -131,9 +130,9 @@ impl<M: Memory> Replica<M> {
     /// holds the first write of a plain client back meanwhile (W5).
     #[must_use]
     pub fn expects_owner(&self, now: Time, volume: VolumeId) -> bool {
-        let began_at = self.role().term().map(|term| term.began_at);
         let leases = self.clients.leases();
-        leases.expects_owner(&self.disk, (now, began_at), volume)
+        (self.role().term())
+            .is_some_and(|term| leases.expects_owner(&self.disk, (now, term.began_at), volume))
     }
 
     /// Drops the writes of a volume's plain clients that have no place in the log. The driver calls
@@ -158,7 +157,7 @@ impl<M: Memory> Replica<M> {
         self.clients.next_writer_event()
     }
 
-    /// The lease of each volume, by slot: the committed one, or that of this node's early phase.
+    /// The committed lease of each volume, by slot.
     #[must_use]
     pub fn write_leases(&self) -> [Option<LeaseView>; VOLUMES_MAX] {
         self.clients
@@ -169,7 +168,6 @@ impl<M: Memory> Replica<M> {
     fn service(&self) -> Service {
         let role = self.role();
         match role.term() {
-            _ if self.clients.is_serving_early() => Service::Early,
             Some(term) if self.has_lease() && self.is_serving() => Service::Primary(term.began_at),
             None if role.live_upstream().is_some() && !is_blank(&self.disk) => Service::Elsewhere,
             _ => Service::None,

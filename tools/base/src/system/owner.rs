@@ -1,6 +1,6 @@
 //! Finds the subreaper of the failover command that a process belongs to.
 
-use repl_cluster::host::early_start::parent_of;
+use repl_cluster::host::lossy;
 
 /// The subreaper's process name. It differs from `replctl`, so `pkill replctl` leaves the
 /// subreaper alive to end the service.
@@ -34,4 +34,12 @@ impl Owner {
         field("Name:\t") == SUBREAPER_NAME.to_str().ok()
             && field("State:\t").is_some_and(|state| !state.starts_with('Z'))
     }
+}
+
+/// Returns the parent of a process, or `None` if the process is gone.
+pub(super) fn parent_of(process: i32) -> Option<i32> {
+    // Reading `stat` or `cmdline` can wait for a process that is blocked on an NBD device.
+    let status = lossy::read(format!("/proc/{process}/status")).ok()?;
+    let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
+    parent.trim().parse().ok()
 }

@@ -30,19 +30,9 @@ pub struct Status {
     pub volumes: Vec<Volume>,
     /// The other nodes.
     pub peers: Vec<Peer>,
-    /// The early phase, in which the node serves clients before it is Primary.
-    #[serde(default)]
-    pub early: Option<Early>,
     /// The usage of bounded resources. These fields are not part of the stable contract.
     #[serde(default)]
     pub limits: Limits,
-}
-
-/// The state of the early phase, in which a node serves clients before it is Primary.
-#[derive(Clone, Copy, Debug, Deserialize)]
-pub struct Early {
-    /// Whether the promotion has committed the early clients' writes.
-    pub committed: bool,
 }
 
 /// The usage of those bounded resources that tests inspect.

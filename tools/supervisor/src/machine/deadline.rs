@@ -25,10 +25,7 @@ impl Supervisor {
 
     fn longest_pause(&self) -> Duration {
         let now = self.seen.now;
-        let is_steady = matches!(
-            self.state,
-            State::Idle | State::Early(_) | State::Serving(_)
-        );
+        let is_steady = matches!(self.state, State::Idle | State::Serving(_));
         if !self.is_at_rest {
             Duration::ZERO
         } else if !is_steady || self.lease.restarts() {
@@ -49,7 +46,6 @@ impl Supervisor {
             self.lease
                 .primary_since()
                 .map(|since| since.after(self.settings.start_delay)),
-            Some(self.early_at),
             self.without_gateway.timer(),
             self.without_link.timer(),
             self.without_route.timer(),

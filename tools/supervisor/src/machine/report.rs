@@ -18,7 +18,6 @@ impl Supervisor {
                 Exposure::Silent(silenced.confirm_by)
             }
             State::Idle
-            | State::Early(_)
             | State::Stopping(Manner::Detached, _)
             | State::Resigning
             | State::Ended => Exposure::Absent,
@@ -105,7 +104,7 @@ impl Supervisor {
             State::Idle | State::Resigning | State::Ended => Phase::Stopped,
             State::Stopping(..) => Phase::Stopping,
             State::Serving(_) | State::Silenced(_) if has_started => Phase::Running,
-            State::Serving(_) | State::Silenced(_) | State::Early(_) => Phase::Starting,
+            State::Serving(_) | State::Silenced(_) => Phase::Starting,
         }
     }
 

@@ -56,19 +56,13 @@ impl Supervisor {
             self.candidacy.rest_until(now);
         }
         let (place, returns) = (self.place(duty), self.returns() && !planted!(NoReturn));
-        if place == Some(0) {
-            self.start_early_if_due();
-        }
         let node = self.seen.node.as_ref();
         let place = place.filter(|_| node.is_some_and(|node| node.is_vacant()));
         let is_due = self.candidacy.is_due(place, self.lease.length(), now);
         let Some(node) = node else {
             return;
         };
-        let is_free = matches!(
-            self.state,
-            State::Idle | State::Early(_) | State::Silenced(_)
-        );
+        let is_free = matches!(self.state, State::Idle | State::Silenced(_));
         if is_free
             && (is_due || returns)
             && let Some(request) = self.candidacy.promote(node, now)

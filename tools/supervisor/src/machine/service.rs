@@ -7,11 +7,6 @@ use crate::health::{Context, Health, Verdict};
 use crate::time::Streak;
 use crate::{Action, Cleanup, End, Moment, Reason, Remedy, Run, Silence, claims};
 
-/// The time that a command gets to stop after a cancelled early start.
-const EARLY_STOP_TIMEOUT: Duration = Duration::from_secs(1);
-/// The pause after an early start that has failed or was cancelled. Without it, a Primary with
-/// irregular heartbeats would cause constant restarts.
-const EARLY_REST: Duration = Duration::from_secs(10);
 /// The leases for which a stopping `[service]` waits for a lease to write its cache.
 const FLUSH_LEASES: u32 = 2;
 
@@ -60,7 +55,6 @@ impl Supervisor {
         }
         self.log(&end.how);
         match self.state {
-            State::Early(_) => self.early_at = self.seen.now.after(EARLY_REST),
             State::Serving(_) if end.had_started => self.fail(&end.how, "the service has ended"),
             State::Serving(_) => self.fail(&end.how, "the service cannot be started"),
             // A start that fails without a lease says nothing about this host.
@@ -143,36 +137,6 @@ impl Supervisor {
                 self.retreat.on_start(self.outages.is_arrival_planned());
                 self.actions.push(Action::Start(epoch));
             }
-        }
-    }
-
-    /// Starts the command while the lease of a lost Primary expires (E1).
-    pub(super) fn start_early_if_due(&mut self) {
-        let phase = self.seen.node.as_ref().and_then(|node| node.early);
-        if let Some(phase) = phase.filter(|phase| !phase.is_committed)
-            && (self.settings.kind, self.state) == (Kind::EarlyCommand, State::Idle)
-            && self.seen.service.cleanup == Cleanup::Done
-            && self.seen.now >= self.early_at
-            && self.may_start()
-        {
-            self.log("the Primary does not answer: starting the service early; it must not answer clients yet");
-            self.state = State::Early(phase.since_ms);
-            self.actions.push(Action::StartEarly(phase.since_ms));
-        }
-    }
-
-    pub(super) fn while_early(&mut self, since_ms: u64) {
-        let node = self.seen.node.as_ref();
-        let phase = node.and_then(|node| Some((node.early?, node.epoch)));
-        match phase.filter(|(phase, _)| phase.since_ms == since_ms) {
-            Some((phase, epoch)) if phase.is_committed && self.may_answer() => {
-                self.state = State::Serving(epoch);
-                self.provider.on_start();
-                self.actions.push(Action::ConfirmEarly);
-                self.log("this node is Primary: the service may now answer clients");
-            }
-            Some(_) => {}
-            None => self.stop(Reason::EarlyCancelled, Then::Stay),
         }
     }
 
@@ -383,11 +347,6 @@ impl Supervisor {
                 return self.state = State::Stopping(manner, then);
             }
             State::Idle | State::Stopping(..) | State::Resigning | State::Ended => return,
-            State::Early(_) => {
-                self.log("the early start was cancelled: stopping the service");
-                self.early_at = now.after(EARLY_REST);
-                (Manner::Detached, now.after(EARLY_STOP_TIMEOUT))
-            }
             State::Silenced(silenced) => (Manner::Silenced(silenced), timeout),
             State::Serving(epoch) if reason == Reason::NoLease => {
                 self.actions.push(Action::FailWaitingDevices);
@@ -456,7 +415,6 @@ impl Reason {
             Self::Order => "an operator stopped the service",
             Self::Failed => "the service has failed",
             Self::NoLease => "the lease was not renewed",
-            Self::EarlyCancelled => "the early start was cancelled",
             Self::Superseded => "another node has taken over, or this node is fenced",
             Self::DataLost => "a device has lost its connection to repld for good",
             Self::NotSilenced => "the service has no lease, and cannot be silenced",

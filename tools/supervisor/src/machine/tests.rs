@@ -37,10 +37,3 @@ fn stop_reason(actions: &[Action]) -> Option<Reason> {
         _ => None,
     })
 }
-
-fn early_phase(since_ms: u64, is_committed: bool) -> Option<EarlyPhase> {
-    Some(EarlyPhase {
-        since_ms,
-        is_committed,
-    })
-}

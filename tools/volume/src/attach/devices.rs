@@ -17,8 +17,6 @@ use super::{Method, server};
 /// The reason why a device cannot reconnect, with the remedy.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum Obstacle {
-    #[error("belongs to an early start: wait until this node is Primary")]
-    Early,
     #[error("has no holder: repeat its replctl attach")]
     NoHolder,
     #[error("uses nbdfuse, which cannot reconnect: attach the volume as /dev/nbdN")]
@@ -126,7 +124,6 @@ fn working_devices(records: impl Iterator<Item = (State, String)>) -> Vec<Device
 
 fn obstacle(state: &State) -> Option<Obstacle> {
     Some(match control::report(state) {
-        Some(report) if report.provisional => Obstacle::Early,
         Some(_) => return None,
         None if state.is_held() => Obstacle::NoHolder,
         None if state.method() == Method::Fuse => Obstacle::Fuse,
@@ -194,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_survives_a_restart_only_with_a_holder_and_committed_writes() {
+    fn a_device_survives_a_restart_only_with_a_holder() {
         let dir = tempfile::tempdir().unwrap();
         let state = State::in_dir(&dir, "device");
         assert!(obstacle(&state).unwrap().to_string().contains("nbdfuse"));
@@ -205,15 +202,7 @@ mod tests {
                 .to_string()
                 .contains("has no holder")
         );
-        let _holder = holder_with(&state, true, false, "");
+        let _holder = holder_with(&state, true, "");
         assert_eq!(obstacle(&state), None);
-        let early = State::in_dir(&dir, "early");
-        let _holder = holder_with(&early, true, true, "");
-        assert!(
-            obstacle(&early)
-                .unwrap()
-                .to_string()
-                .contains("early start")
-        );
     }
 }

@@ -226,7 +226,7 @@ mod tests {
         let db = request("db", &socket);
         state.record(&db).unwrap();
         assert!(waiting_message(&state).contains("and its holder"));
-        let _holder = holder_with(&state, false, false, "no majority");
+        let _holder = holder_with(&state, false, "no majority");
         for check_only in [false, true] {
             refused(&state, &db, check_only, "serves it again (no majority).");
         }

@@ -31,8 +31,6 @@ pub const POINT_FILE_NAME: &str = "replicator-point";
 pub(super) enum Mark {
     /// The device needs a holder.
     Held,
-    /// The holder has seen that the device's early start was committed.
-    Committed,
     /// A forced detach was put off. The device fails unless `repld` completes its restart.
     FailAfterRestart,
     /// `detach` has asked the kernel to disconnect the device if nothing has it open.
@@ -49,7 +47,6 @@ impl Mark {
     pub(super) fn file(self) -> &'static str {
         match self {
             Self::Held => HOLDER_FILE,
-            Self::Committed => "committed",
             Self::FailAfterRestart => "fail-after-restart",
             Self::Detaching => "detaching",
             Self::Point => "point",
@@ -433,12 +430,7 @@ mod tests {
     fn each_mark_is_set_and_cleared_alone() {
         let dir = tempfile::tempdir().unwrap();
         let state = State::in_dir(&dir, "device");
-        let marks = [
-            Mark::Held,
-            Mark::Committed,
-            Mark::FailAfterRestart,
-            Mark::Detaching,
-        ];
+        let marks = [Mark::Held, Mark::FailAfterRestart, Mark::Detaching];
         for (index, mark) in marks.into_iter().enumerate() {
             state.set(mark).unwrap();
             assert_eq!(

@@ -127,18 +127,12 @@ pub(super) fn leased(socket: &Path) -> attachment::Attachment {
 }
 
 /// Makes a holder seem to run while the file is open. It has no pid, so do not stop or replace it.
-pub(super) fn holder_with(
-    state: &State,
-    connected: bool,
-    provisional: bool,
-    problem: &str,
-) -> std::fs::File {
+pub(super) fn holder_with(state: &State, connected: bool, problem: &str) -> std::fs::File {
     use repl_cluster::node::attached::holder::{Report, write_lock};
     let file = std::fs::File::create(state.holder_lock()).unwrap();
     nix::fcntl::fcntl(&file, nix::fcntl::FcntlArg::F_OFD_SETLK(&write_lock())).unwrap();
     let report = Report {
         connected,
-        provisional,
         problem: problem.to_owned(),
         ..Report::default()
     };

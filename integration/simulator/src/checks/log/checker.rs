@@ -556,18 +556,6 @@ impl LogChecker {
         self.served.last_key_value().map_or(0, |(e, _)| *e)
     }
 
-    /// Checks that a node's epoch begins directly after record `shown`, the end of the log that its
-    /// early clients read (E3).
-    pub(crate) fn check_epoch_follows(&self, node: usize, shown: u64) {
-        let Some((_, next)) = self.chain.range(shown + 1..).next() else {
-            return;
-        };
-        assert!(
-            next.first == shown + 1 && self.creators.get(&next.epoch) == Some(&node),
-            "E3: clients of node {node} were shown the log until {shown}, and stay with another one: {next:?} follows"
-        );
-    }
-
     /// Returns whether a node created the records of an epoch.
     pub(crate) fn is_creator(&self, node: usize, epoch: u64) -> bool {
         self.creators.get(&epoch) == Some(&node)

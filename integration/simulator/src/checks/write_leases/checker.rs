@@ -40,10 +40,6 @@ pub(super) struct Grant {
     pub(super) may_replace: bool,
     /// The owner's [`Server::drops`] at the time.
     drops: u64,
-    /// The same for a lease from an early phase.
-    pub(super) early: Option<u64>,
-    /// The data writes that were answered in the early phase, by stamp.
-    pub(super) early_writes: Vec<u64>,
     /// The epoch and the number of the first record that has the lease.
     pub(super) record: Option<(u64, u64)>,
     /// Whether the lease was released, or the command that took it has failed.
@@ -92,8 +88,6 @@ pub(super) struct Write {
     pub(super) step: u64,
     /// The id of the write's connection and its lease, or `None` for a plain write.
     pub(super) writer: Option<(u64, Key)>,
-    /// Whether the write was answered in an early phase.
-    pub(super) is_early: bool,
     /// The reason why the write must never get a record, if there is one.
     pub(super) barred: Option<&'static str>,
 }
@@ -196,7 +190,7 @@ impl WriteLeaseChecker {
         taking: Taking,
         now: u64,
     ) {
-        // A plain write has ended the former lease. An early phase makes the record much later.
+        // A plain write has ended the former lease.
         let is_exposed = self.export(node.index, volume).is_exposed;
         let server = &self.servers[node.index];
         // Of several grants that wait for one record, the record has only the last.
@@ -210,15 +204,12 @@ impl WriteLeaseChecker {
             last_id,
             owner: node.index,
             volume,
-            // An early phase may grant a lease before its node's unfence is durable.
             mark: durable_mark(node, node.index).unfenced(),
             may_replace: taking != Taking::IfFree
                 || follows_takeover
                 || is_exposed
                 || self.has_waited(node, volume, now),
             drops: server.drops,
-            early: node.view.serves_early().then_some(server.drops),
-            early_writes: Vec::new(),
             record: None,
             is_given_up: false,
             is_released: false,
@@ -240,7 +231,6 @@ impl WriteLeaseChecker {
         let connected = export.and_then(|e| e.connected);
         let left = export.and_then(|e| e.left).filter(|l| is_foreign(l.0));
         let Some(since) = server.leads_since.map(|at| at.max(left.map_or(0, |l| l.2))) else {
-            // In an early phase, the owner may still be connected to the old Primary.
             return false;
         };
         let lease_ms = server

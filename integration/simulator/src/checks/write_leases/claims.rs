@@ -1,10 +1,8 @@
 //! Checks which claims a node accepts, and which it refuses for good.
 
-use replicator::meta::write_leases::LeaseState;
 use replicator::write_lease::{Claim, ClaimRefusal};
 
 use super::checker::{Grant, WriteLeaseChecker, key_of, live_key};
-use crate::checks::batches::Batches;
 use crate::checks::fences::durable_mark;
 use crate::checks::log::LogChecker;
 use crate::model::ids::volume_id;
@@ -21,7 +19,6 @@ impl WriteLeaseChecker {
         &mut self,
         node: &Node,
         (id, connection): (u64, &Connection),
-        batches: &Batches,
         log: &LogChecker,
     ) {
         if log.is_unrecoverable() {
@@ -32,7 +29,7 @@ impl WriteLeaseChecker {
         let Some(grant) = grant else {
             panic!("W3: node {index} accepts the claim {claim}, which is of another history");
         };
-        if let Some(fault) = self.find_fault(node, connection, grant, batches, log) {
+        if let Some(fault) = self.find_fault(node, connection, grant, log) {
             panic!("W3: node {index} accepts the claim {claim}, although {fault}");
         }
         let is_exposed = grant.owner != index && self.has_plain_write(index, connection.volume);
@@ -51,29 +48,18 @@ impl WriteLeaseChecker {
         node: &Node,
         connection: &Connection,
         grant: &Grant,
-        batches: &Batches,
         log: &LogChecker,
     ) -> Option<&'static str> {
         let (volume, key) = (connection.volume, key_of(connection.claim));
-        let is_committed = |&stamp: &u64| {
-            let at = batches.position(stamp);
-            at.is_some_and(|at| log.may_be_committed(node.index, (at.epoch, at.seq)))
-        };
         let lease = log
             .write_leases_in_log(node.index, u64::MAX)
             .get(volume_id(volume));
-        let is_own_phase =
-            grant.owner == node.index && grant.early == Some(self.servers[node.index].drops);
         let granted_at = grant.record.unwrap_or_default();
         if grant.volume != volume {
             Some("it is of another volume")
         } else if grant.refused_by.is_some() {
             Some("it was refused for good before")
-        } else if !grant.early_writes.iter().all(is_committed) {
-            Some("writes that were answered early under it are not committed")
-        } else if node.view.serves_early() && is_own_phase {
-            None
-        } else if lease.state == LeaseState::Provisional || live_key(lease) != Some(key) {
+        } else if live_key(lease) != Some(key) {
             Some("it is not the active lease in the node's log")
         } else if !log.may_be_committed(node.index, granted_at) {
             Some("its record is not committed")
@@ -96,8 +82,6 @@ impl WriteLeaseChecker {
             && is_of_history(node, claim)
             // A node that is about to fork refuses for its new history.
             && (!node.forced || node.forked)
-            // No other node knows of a provisional lease, so a holder never asks one (W8).
-            && (grant.owner == node.index || grant.early.is_none() || grant.record.is_some())
         {
             grant.refused_by = Some(node.index);
             self.refused.push(key);
@@ -111,9 +95,7 @@ impl WriteLeaseChecker {
             let (grant, end) = (&self.grants[&key], log.committed_end());
             let lease = log.write_leases_at(end).get(volume_id(grant.volume));
             assert!(
-                lease.state == LeaseState::Provisional
-                    || live_key(lease) != Some(key)
-                    || log.is_unrecoverable(),
+                live_key(lease) != Some(key) || log.is_unrecoverable(),
                 "W3: node {} refuses lease {} for good, but it is active at the committed record {end}",
                 node.index,
                 key.0
@@ -142,7 +124,6 @@ impl WriteLeaseChecker {
         grant.is_given_up |= !succeeded;
         assert!(
             !succeeded
-                || grant.early.is_some()
                 || grant.record.is_some_and(|(_, seq)| seq <= node.committed)
                 || log.is_unrecoverable(),
             "W2: node {} reports lease {} as taken before its record is committed",

@@ -63,7 +63,6 @@ impl WriteLeaseChecker {
                 );
                 self.on_new_lease(node, (volume, (epoch, seq)), (old, new), ends_freely);
             }
-            self.check_early_writes_precede(new, batches);
         }
         // A lease that ends in the turn of its grant is never active in a record.
         let highest = table.iter().map(|(_, lease)| lease.number.0).max();
@@ -106,20 +105,6 @@ impl WriteLeaseChecker {
         grant.record = Some(record);
     }
 
-    /// Checks that a lease from an early phase becomes active only behind its buffered writes. A
-    /// crash in between would leave a lease whose owner has cached writes that no log has.
-    fn check_early_writes_precede(&self, lease: WriteLease, batches: &Batches) {
-        let key = live_key(lease).filter(|_| lease.state == LeaseState::Active);
-        if let Some(grant) = key.and_then(|key| self.grants.get(&key)) {
-            let mut writes = grant.early_writes.iter();
-            assert!(
-                writes.all(|&stamp| batches.position(stamp).is_some()),
-                "W8: lease {} is active before its early writes are in the log",
-                lease.number
-            );
-        }
-    }
-
     /// Returns whether anything has happened that ends a lease at the Primary `node`.
     fn may_end(&self, node: &Node, volume: VolumeId, lease: WriteLease, nodes: &[Node]) -> bool {
         if lease.state == LeaseState::Rewinding {
@@ -133,7 +118,6 @@ impl WriteLeaseChecker {
         };
         let server = &self.servers[node.index];
         let export = server.exports.get(&grant.volume);
-        let is_dropped = |drops| drops != self.servers[grant.owner].drops;
         // A mark on a lost disk may live on in the memory of other nodes.
         let has_mark = |n: &Node| {
             durable_mark(n, grant.owner) > grant.mark
@@ -146,7 +130,6 @@ impl WriteLeaseChecker {
         });
         grant.is_given_up
             || export.is_some_and(|e| e.is_exposed)
-            || grant.early.is_some_and(is_dropped) && lease.state == LeaseState::Provisional
             || server.fenced.contains(&Some(grant.owner))
             || server.fenced.contains(&None)
             || nodes.iter().any(has_mark)

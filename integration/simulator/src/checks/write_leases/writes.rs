@@ -23,7 +23,6 @@ impl WriteLeaseChecker {
             volume,
             step,
             writer: request.connection.zip(claim.map(key_of)),
-            is_early: false,
             barred: is_late.then_some("its connection was superseded before it arrived"),
         };
         self.unanswered.insert(request.stamp, write);
@@ -68,10 +67,8 @@ impl WriteLeaseChecker {
             let lease = log
                 .write_leases_in_log(node, seq)
                 .get(volume_id(write.volume));
-            // One record precedes all writes of an early phase. It has the phase's last lease.
-            let is_of_phase = write.is_early && lease.number.0 >= key.0;
             assert!(
-                live_key(lease) == Some(key) || is_of_phase,
+                live_key(lease) == Some(key),
                 "W3: record {epoch}.{seq} has a write under lease {}, but the log has {lease:?} there",
                 key.0
             );
@@ -117,20 +114,6 @@ impl WriteLeaseChecker {
             write.node,
             key.0
         );
-    }
-
-    /// Records a write that a node has answered in an early phase.
-    pub(crate) fn on_early_answer(&mut self, request: &Request) {
-        if let Some(write) = self.unlogged.get_mut(&request.stamp) {
-            write.is_early = true;
-        }
-        let write = self.unanswered.remove(&request.stamp);
-        if let Some((_, key)) = write.and_then(|w| w.writer)
-            && matches!(request.kind, Kind::Write { .. })
-            && let Some(grant) = self.grants.get_mut(&key)
-        {
-            grant.early_writes.push(request.stamp);
-        }
     }
 
     /// Checks a write that a Primary has acknowledged. No later writer of the volume may have

@@ -158,6 +158,5 @@ fn is_true(reason: Reason, c: &Cluster, host: &Host, instance: &Instance, facts:
                 && (has_doubt || instance.is_stopping() || !instance.device.is_connected(c))
         }
         Reason::Abandoned => instance.stage == Stage::Abandoned,
-        Reason::EarlyCancelled => false,
     }
 }

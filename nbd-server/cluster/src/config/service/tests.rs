@@ -20,7 +20,6 @@ fn a_declared_service_implies_failover_and_keeps_the_order_of_its_units() {
          units = ['mariadb', 'php8.2-fpm', 'a.timer']"
     ));
     let config = config.unwrap();
-    assert!(!config.failover.unwrap().early);
     let service = config.service.unwrap();
     assert_eq!(
         service.units,
@@ -127,7 +126,6 @@ fn each_mistake_is_refused_with_its_cause() {
         ("prefer = 'w'", "one of a, b"),
         ("[failover]\nunit = 'a.target'", "[service]"),
         ("[failover]\ncommand = '/a'", "[service]"),
-        ("[failover]\nearly = true", "never starts early"),
     ] {
         let error = parse(&format!("{MOUNT}\n{line}")).unwrap_err();
         assert!(error.contains(cause), "{line}: {error}");

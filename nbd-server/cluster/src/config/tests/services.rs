@@ -98,12 +98,9 @@ fn a_service_is_a_command_or_a_unit_and_not_both() {
     let command = failover("command = \"/c\"\nstart_delay_ms = 250").unwrap();
     let command = command.failover.unwrap();
     assert_eq!(command.service, Service::Command("/c".into()));
-    assert_eq!(
-        (command.start_delay.as_millis(), command.early),
-        (250, false)
-    );
-    let early = failover("command = \"/c\"\nearly = true").unwrap();
-    assert!(early.failover.as_ref().is_some_and(|f| f.early));
+    assert_eq!(command.start_delay.as_millis(), 250);
+    let stored = failover("command = \"/c\"\nstart_delay_ms = 250\nearly = true").unwrap();
+    assert_eq!(stored.failover, Some(command), "the key has no effect");
     for (text, expected) in [
         ("", "unit"),
         ("command = \"c\"", "command"),
@@ -115,11 +112,6 @@ fn a_service_is_a_command_or_a_unit_and_not_both() {
             "command is also set",
         ),
         ("unit = \"p.target\"\nstop_timeout_ms = 1", "use 100 to"),
-        (
-            "unit = \"p.target\"\nearly = true",
-            "early = true needs a command",
-        ),
-        ("command = \"/c\"\nearly = \"yes\"", "early = true"),
     ] {
         let refused = failover(text).unwrap_err();
         assert!(refused.contains(expected), "{refused}");

@@ -33,8 +33,6 @@ pub struct Report {
     pub stays_local: bool,
     /// Whether the kernel is changing the device's size, and depends on the holder for that.
     pub resizing: bool,
-    /// Whether the device belongs to an early start that is not committed yet.
-    pub provisional: bool,
     /// Why the last attempt to connect has failed; empty if none has.
     pub problem: String,
     /// When and why a replacement in place has failed.

@@ -7,7 +7,7 @@ use replicator::wire::numbers::Numbers;
 use replicator::write_lease::{TakeRefusal, WriterId};
 
 use super::*;
-use crate::channel::{Admission, AnswerSender, Command, may_serve};
+use crate::channel::{Admission, AnswerSender, Command};
 use crate::reactor::access::Decision;
 
 impl<C: Core> Server<C> {
@@ -56,12 +56,8 @@ impl<C: Core> Server<C> {
                     Admission::Plain { volume, .. } if self.is_rewinding(volume) => {
                         tracing::info!("refused an NBD client: {}", TakeRefusal::Rewinding);
                     }
-                    Admission::Plain {
-                        volume,
-                        start,
-                        client,
-                    } => {
-                        let serving = may_serve(&self.engine.core.view(), start);
+                    Admission::Plain { volume, client } => {
+                        let serving = self.engine.core.view().serving;
                         let access = match client {
                             None => Access::Exempt,
                             Some(client) if terms.read_only => Access::Barred(client),
@@ -122,20 +118,15 @@ impl<C: Core> Server<C> {
             ToData::TakeLease {
                 volume,
                 taking,
-                start,
                 deadline,
                 decision,
                 committed,
             } => {
-                let granted = self.take_lease(volume, taking, start, deadline, committed);
+                let granted = self.take_lease(volume, taking, deadline, committed);
                 let _ = decision.send(granted);
             }
             ToData::ServiceDeclared(promotes) => {
-                let starts_early = false;
-                self.engine.deliver(CoreEvent::Supervised {
-                    starts_early,
-                    promotes,
-                });
+                self.engine.deliver(CoreEvent::Supervised(promotes));
             }
             ToData::ServiceRunFile(path) => self.service_run_file = Some(path),
             ToData::ContinueAlone(is_wanted) => {

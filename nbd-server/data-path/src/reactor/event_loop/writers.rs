@@ -10,7 +10,7 @@ use replicator::write_lease::{
 };
 
 use super::*;
-use crate::channel::{AnswerSender, EarlyStart, Granted, Opening, Taking, may_serve};
+use crate::channel::{AnswerSender, Opening, Taking};
 use crate::reactor::access::Decision;
 
 /// The writers that have no connection on this thread.
@@ -116,17 +116,16 @@ impl<C: Core> Server<C> {
         &mut self,
         volume: VolumeId,
         taking: Taking,
-        start: Option<EarlyStart>,
         deadline: Time,
         committed: AnswerSender,
-    ) -> Result<Granted, TakeRefusal> {
+    ) -> Result<Claim, TakeRefusal> {
         let view = self.engine.core.view();
         let is_written = self.plain_writers(volume).next().is_some();
         let replica = self.engine.core.replica();
         let replica = replica.filter(|_| view.level >= WRITE_LEASE_LEVEL);
         let replica = replica.ok_or(TakeRefusal::Level)?;
-        // E5, E6: the control thread's snapshot may be out of date.
-        if self.stop.is_some() || !may_serve(&view, start) {
+        // The control thread's snapshot may be out of date.
+        if self.stop.is_some() || !view.serving {
             return Err(TakeRefusal::NotServing);
         }
         if let Taking::Adopting(socket_inode) = taking {
@@ -148,11 +147,7 @@ impl<C: Core> Server<C> {
         while let Some(key) = self.clients.find(is_attached) {
             self.supersede(key);
         }
-        let early = view.early.filter(|early| !early.committed);
-        Ok(Granted {
-            claim,
-            early_since: early.map(|early| early.since),
-        })
+        Ok(claim)
     }
 
     /// Applies W11 to the connection with this socket.
@@ -162,7 +157,7 @@ impl<C: Core> Server<C> {
         socket_inode: u64,
         deadline: Time,
         committed: AnswerSender,
-    ) -> Result<Granted, TakeRefusal> {
+    ) -> Result<Claim, TakeRefusal> {
         let is_meant = |c: &Client| {
             c.volume() == volume && c.is_open() && c.socket_inode() == Some(socket_inode)
         };
@@ -193,10 +188,7 @@ impl<C: Core> Server<C> {
             client.adopt(writer);
         }
         self.has_news = true;
-        Ok(Granted {
-            claim,
-            early_since: None,
-        })
+        Ok(claim)
     }
 
     /// Tells the core about the writers whose connections have ended.

@@ -84,9 +84,6 @@ impl Node {
             clients.finish_writes(cx, cx.disk.committed());
             clients.poll_leases(cx);
             clients.admit_parked(cx);
-            if clients.is_committing_early_writes() {
-                clients.poll_early(cx, false, false);
-            }
             clients.end_batch(cx.disk, cx.env.now());
         });
     }
@@ -164,19 +161,9 @@ impl Node {
         records.map(describe).collect()
     }
 
-    /// Becomes a Secondary in an early phase. Returns the former role.
-    fn begin_early_phase(&mut self) -> RoleView {
-        let role = std::mem::replace(&mut self.bench.role, RoleView::Idle);
-        self.service = Service::Early;
-        self.with(|clients, cx| clients.poll_early(cx, true, true));
-        role
-    }
-
     fn begin_term(&mut self, role: RoleView) {
-        self.with(|clients, cx| {
-            let tail = cx.disk.log().tail().id;
-            clients.on_term_began(cx.env, cx.disk, tail, false);
-        });
+        let epoch_record = self.bench.rig.disk.log().tail().id;
+        self.clients.on_term_began(epoch_record, false);
         (self.bench.role, self.service) = (role, Service::Primary(self.bench.rig.env.now()));
     }
 }
@@ -322,23 +309,16 @@ fn an_owner_is_expected_for_three_seconds_after_the_grant_its_connection_and_a_n
     };
     let runs_out = |node: &mut Node, began_at| {
         node.pass(WAIT_NS - 1);
-        assert!(is_expected(node, Some(began_at)));
+        assert!(is_expected(node, began_at));
         node.pass(1);
-        assert!(!is_expected(node, Some(began_at)));
+        assert!(!is_expected(node, began_at));
     };
-    assert!(!is_expected(
-        &Node::at_level(WRITE_LEASE_LEVEL),
-        Some(Time(0))
-    ));
+    assert!(!is_expected(&Node::at_level(WRITE_LEASE_LEVEL), Time(0)));
     let (mut node, claim) = Node::attached();
-    assert!(
-        !is_expected(&node, None),
-        "an early phase refuses the claim"
-    );
     runs_out(&mut node, Time(0));
     let writer = node.open(claim);
     node.pass(100 * WAIT_NS);
-    assert!(is_expected(&node, Some(Time(0))), "silence ends nothing");
+    assert!(is_expected(&node, Time(0)), "silence ends nothing");
     node.clients.close_writer(node.bench.rig.env.now(), writer);
     runs_out(&mut node, Time(0));
     let now = node.bench.rig.env.now();
@@ -423,50 +403,20 @@ fn shrinking_ends_a_lease_and_growing_does_not() {
 }
 
 #[test]
-fn the_writes_of_an_early_start_lie_between_its_two_lease_records() {
-    let (mut node, old) = Node::attached_elsewhere();
-    let role = node.begin_early_phase();
-    assert_eq!(node.check(old), Err(ClaimRefusal::NotServing));
-    let claim = node.take(true).unwrap();
-    let writer = node.open(claim);
-    node.write(Some(writer), 1);
-    node.clients.close_writer(Time(0), writer);
-    assert_eq!(node.check(claim), Err(ClaimRefusal::Undecided));
-    node.begin_term(role);
-    node.turn();
-    let (first, second) = (Record::Lease(2, Provisional), Record::Lease(2, Active));
-    assert_eq!(node.records()[1..], [first, Record::Write(1), second]);
-    node.bench.rig.commit(Seq(3));
-    node.turn();
-    assert!(node.clients.is_committing_early_writes());
-    assert_eq!(node.check(claim), Err(ClaimRefusal::Undecided));
+fn a_stored_provisional_lease_is_void() {
+    let (mut node, claim) = Node::attached();
+    node.with(|clients, cx| {
+        let mut table = cx.disk.log().write_leases().leases;
+        table.set_state(VOLUME, Provisional);
+        assert!(
+            clients
+                .append_like_write(cx, Control::WriteLeases(&table))
+                .is_some()
+        );
+    });
     node.commit();
-    assert!(!node.clients.is_committing_early_writes());
-    assert_eq!(node.check(claim), Ok(()));
-}
-
-#[test]
-fn the_lease_of_a_cancelled_early_start_is_refused_for_good() {
-    let mut node = Node::at_level(WRITE_LEASE_LEVEL);
-    node.begin_early_phase();
-    let claim = node.take(false).unwrap();
-    node.with(|clients, cx| clients.cancel_early(cx.env, cx.disk, "a test"));
-    node.service = Service::None;
-    assert_eq!(node.check(claim), Err(ClaimRefusal::Ended));
-    assert_eq!(node.records(), []);
-}
-
-#[test]
-fn a_log_that_ends_among_early_writes_has_no_lease_for_them() {
-    let mut node = Node::at_level(WRITE_LEASE_LEVEL);
-    let role = node.begin_early_phase();
-    let claim = node.take(false).unwrap();
-    let writer = node.open(claim);
-    node.write(Some(writer), 1);
-    node.begin_term(role);
-    node.turn();
-    node.bench.rig.cut(Seq(1));
     node.clients = Clients::new(16);
+    assert_eq!(node.check(claim), Err(ClaimRefusal::Undecided));
     node.commit();
     assert_eq!(node.check(claim), Err(ClaimRefusal::Ended));
 }

@@ -164,35 +164,6 @@ fn a_shutdown_does_not_trust_a_status_from_before_the_end_of_a_promotion() {
 }
 
 #[test]
-fn an_early_start_needs_its_setting_and_a_rest_and_is_confirmed_only_with_a_lease() {
-    let mut plain = Bench::standby(Kind::Command);
-    plain.node().early = early_phase(7, false);
-    assert_eq!(plain.pass(1), []);
-
-    let mut bench = Bench::standby(Kind::EarlyCommand);
-    bench.node().early = early_phase(7, false);
-    assert_eq!(bench.pass(1), [Action::StartEarly(7)]);
-    bench.node().early = early_phase(8, false);
-    assert!(matches!(
-        bench.pass(1)[..],
-        [Action::Stop {
-            reason: Reason::EarlyCancelled,
-            ..
-        }]
-    ));
-    bench.seen.service.run = Run::Stopped;
-    assert_eq!(
-        (bench.pass(9999), bench.pass(1)),
-        (vec![], vec![Action::StartEarly(8)])
-    );
-    bench.begin_term("b");
-    (bench.node().early, bench.node().lease_left) = (early_phase(8, true), Some(ms(250)));
-    assert_eq!(bench.pass(1000), []);
-    bench.node().lease_left = Some(ms(251));
-    assert_eq!(bench.pass(1), [Action::ConfirmEarly]);
-}
-
-#[test]
 fn a_planned_stop_has_its_whole_time_until_the_lease_is_lost() {
     let mut bench = Bench::serving(Kind::Command);
     bench.set_stopped(true);

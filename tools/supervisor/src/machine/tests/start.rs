@@ -1,4 +1,4 @@
-//! Starts that must wait, the operator's orders, and a service that ends by itself (A1, E1).
+//! Starts that must wait, the operator's orders, and a service that ends by itself (A1).
 
 use super::*;
 
@@ -56,62 +56,6 @@ fn an_order_stops_and_starts_the_service_without_a_demotion() {
     assert_eq!(bench.pass(1000), []);
     bench.set_stopped(false);
     assert_eq!(bench.pass(1), [Action::Start(4)]);
-}
-
-#[test]
-fn only_the_first_candidate_starts_early_and_only_when_nothing_holds_it_back() {
-    let cases: &[(Change, _)] = &[
-        (|_| (), true),
-        (|b| b.plan("b", true), true),
-        (|b| b.node().early = early_phase(7, true), false),
-        (|b| b.node().peers[1].durable_seq = Some(10), false),
-        (|b| b.seen.service.cleanup = Cleanup::Removes, false),
-        (|b| b.set_stopped(true), false),
-        (
-            |b| {
-                b.plan("b", true);
-                b.node().is_up_to_date = false;
-            },
-            false,
-        ),
-        (
-            |b| {
-                b.begin_term("b");
-                b.node().peers.clear();
-            },
-            false,
-        ),
-    ];
-    assert_cases(cases, |change| {
-        let mut bench = Bench::standby(Kind::EarlyCommand);
-        bench.node().early = early_phase(7, false);
-        change(&mut bench);
-        bench.pass(1) == [Action::StartEarly(7)]
-    });
-}
-
-fn started_early() -> Bench {
-    let mut bench = Bench::standby(Kind::EarlyCommand);
-    bench.node().early = early_phase(7, false);
-    assert_eq!(bench.pass(1), [Action::StartEarly(7)]);
-    bench
-}
-
-#[test]
-fn an_early_command_answers_no_client_before_its_writes_are_committed() {
-    let mut bench = started_early();
-    bench.begin_term("b");
-    assert_eq!(bench.pass(1000), []);
-    bench.node().early = early_phase(7, true);
-    assert_eq!(bench.pass(1), [Action::ConfirmEarly]);
-}
-
-#[test]
-fn an_early_command_that_ends_rests_for_10_s_and_counts_as_no_failure() {
-    let mut bench = started_early();
-    bench.fail();
-    assert_eq!(bench.after_quiet(10_000), [Action::StartEarly(7)]);
-    assert_eq!(bench.report().failures, 0);
 }
 
 #[test]

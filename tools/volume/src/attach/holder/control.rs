@@ -236,7 +236,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let state = State::in_dir(&dir, "device");
         assert!(lock(&state).unwrap().is_some());
-        let _holder = holder_with(&state, true, false, "");
+        let _holder = holder_with(&state, true, "");
         assert!(lock(&state).unwrap().is_none());
         std::fs::remove_dir_all(state.dir()).unwrap();
         assert!(lock(&state).unwrap().is_none());
@@ -248,12 +248,12 @@ mod tests {
         let state = State::in_dir(&dir, "device");
         let why = |state: &State| await_device(state, Instant::now()).unwrap_err().to_string();
         assert!(why(&state).contains("has exited"));
-        let _holder = holder_with(&state, true, false, "");
+        let _holder = holder_with(&state, true, "");
         await_device(&state, Instant::now()).unwrap();
         state.record_failure("the lease has ended");
         assert!(why(&state).ends_with("the lease has ended"));
         let waiting = State::in_dir(&dir, "waiting");
-        let _holder = holder_with(&waiting, false, false, "not Primary");
+        let _holder = holder_with(&waiting, false, "not Primary");
         assert!(why(&waiting).ends_with("not Primary"));
     }
 

@@ -4,7 +4,6 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use repl_cluster::admin::EarlyStatus;
 use repl_cluster::nbd_client::claim::OpenError;
 
 /// The pause between two status requests to the server that the device uses.
@@ -48,7 +47,6 @@ pub(super) enum Job {
 pub(super) struct Sight {
     /// Whether the server is a Primary with a valid lease.
     pub(super) serves: bool,
-    pub(super) early: Option<EarlyStatus>,
     /// The size of the volume.
     pub(super) bytes: Option<u64>,
     /// Whether the server has a connection with the device's write lease.
@@ -61,8 +59,6 @@ pub(super) enum Step {
     Nothing,
     /// Open the export on the server that has answered.
     Open,
-    /// Record that the writes of the early start are committed.
-    Commit,
     /// Fail the device for this reason.
     Fail(String),
 }
@@ -88,8 +84,6 @@ pub(super) struct Keeper {
     server: Server,
     /// When that server was last known to serve.
     served_at: Instant,
-    /// The early phase that the device belongs to, until it was seen to be committed.
-    early_since_ms: Option<u64>,
     /// The size of the export on the current or last connection.
     bytes: u64,
     /// Whether the volume is larger than that. Only a new connection can change the device's size.
@@ -97,12 +91,11 @@ pub(super) struct Keeper {
 }
 
 impl Keeper {
-    pub(super) fn new(wire: Wire, early_since_ms: Option<u64>, bytes: u64, now: Instant) -> Self {
+    pub(super) fn new(wire: Wire, bytes: u64, now: Instant) -> Self {
         Self {
             wire,
             server: Server::Local,
             served_at: now,
-            early_since_ms,
             bytes,
             is_outgrown: false,
         }
@@ -116,15 +109,9 @@ impl Keeper {
         &self.server
     }
 
-    /// Whether the device belongs to an early start that is not known to be committed.
-    pub(super) fn is_provisional(&self) -> bool {
-        self.early_since_ms.is_some()
-    }
-
     /// Whether a connection to another server would replace the current one.
     fn searches(&self, now: Instant) -> bool {
         match self.wire {
-            _ if self.is_provisional() => false,
             Wire::New | Wire::Adopted => false,
             Wire::Unknown | Wire::Lost => true,
             Wire::Connected => now >= self.served_at + SUSPECT_AFTER,
@@ -138,7 +125,7 @@ impl Keeper {
         }
         Some(match self.wire {
             Wire::New => Job::Open,
-            Wire::Unknown | Wire::Lost if !self.is_provisional() => Job::Open,
+            Wire::Unknown | Wire::Lost => Job::Open,
             Wire::Connected | Wire::Adopted if self.is_outgrown => Job::Open,
             _ => Job::Status,
         })
@@ -146,7 +133,7 @@ impl Keeper {
 
     /// Returns the pause between two requests to one server.
     pub(super) fn pause(&self, now: Instant) -> Duration {
-        let is_urgent = self.wire == Wire::New || self.is_provisional() || self.searches(now);
+        let is_urgent = self.wire == Wire::New || self.searches(now);
         if is_urgent && now < self.served_at + LONG_OUTAGE {
             SEARCH_PAUSE
         } else {
@@ -156,9 +143,6 @@ impl Keeper {
 
     /// Handles the answer to [`Job::Status`]. `None` means that the server did not answer.
     pub(super) fn seen(&mut self, server: &Server, sight: Option<Sight>, now: Instant) -> Step {
-        if let Some(since_ms) = self.early_since_ms {
-            return self.follow_early(since_ms, sight);
-        }
         if self.wire == Wire::Adopted && !sight.is_some_and(|sight| sight.has_connection) {
             // A false alarm is harmless, because a new connection replaces the old one.
             (self.wire, self.served_at) = (Wire::Unknown, now);
@@ -178,20 +162,6 @@ impl Keeper {
             Step::Open
         } else {
             Step::Nothing
-        }
-    }
-
-    /// The device's cache holds the early writes. Unless those are committed, a new connection
-    /// would put it above a volume that lacks them.
-    fn follow_early(&mut self, since_ms: u64, sight: Option<Sight>) -> Step {
-        let phase = sight.map(|sight| sight.early.filter(|early| early.since_ms == since_ms));
-        match phase {
-            Some(Some(early)) if early.committed => {
-                self.early_since_ms = None;
-                Step::Commit
-            }
-            Some(Some(_)) | None if self.wire != Wire::Lost => Step::Nothing,
-            _ => Step::Fail("its early start ended before the writes were committed".to_owned()),
         }
     }
 

@@ -163,8 +163,6 @@ impl Holder {
         } else {
             Wire::New
         };
-        let early = attachment.lease.early_since_ms;
-        let early = early.filter(|_| !state.has(Mark::Committed));
         let (known, is_connected) = (state.known_record(), Arc::<AtomicBool>::default());
         shutdown::watch(
             state.device().to_owned(),
@@ -173,7 +171,7 @@ impl Holder {
         )?;
         Ok(Self {
             nbd: nbd_device::netlink(state.device(), attachment.identifier())?,
-            keeper: Keeper::new(wire, early, block::bytes(state.device()), Instant::now()),
+            keeper: Keeper::new(wire, block::bytes(state.device()), Instant::now()),
             servers: Servers::new(&attachment, known, events.clone())?,
             program: process::program()?,
             report: Report::default(),
@@ -327,11 +325,6 @@ impl Holder {
         match step {
             Step::Nothing => {}
             Step::Open => self.ask(server, Job::Open),
-            Step::Commit => {
-                // Without the mark, the next holder is merely too careful.
-                let _ = self.state.set(Mark::Committed);
-                self.publish(|_| ());
-            }
             Step::Fail(why) => return Err(Fatal(why)),
         }
         Ok(())
@@ -539,7 +532,6 @@ impl Holder {
             server,
             stays_local: self.attachment.follows.is_none(),
             resizing: self.resize.is_some(),
-            provisional: self.keeper.is_provisional(),
             ..self.report.clone()
         };
         self.is_connected.store(report.connected, Ordering::Relaxed);

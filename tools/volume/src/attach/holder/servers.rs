@@ -242,7 +242,6 @@ impl Scout {
             serves: status.role == Role::Primary
                 && status.quorum == Some(true)
                 && status.lease_left_ms > Some(0),
-            early: status.early,
             bytes: volume.map(|volume| volume.size),
             has_connection: lease.is_some_and(|lease| lease.connected == Some(true)),
         })

@@ -3,7 +3,6 @@ use super::*;
 const LOCAL: &Server = &Server::Local;
 const SERVES: Option<Sight> = Some(Sight {
     serves: true,
-    early: None,
     bytes: Some(8192),
     has_connection: true,
 });
@@ -12,20 +11,10 @@ fn other() -> Server {
     Server::Remote("pbx-b".to_owned())
 }
 
-fn early(since_ms: u64, committed: bool) -> Option<Sight> {
-    Some(Sight {
-        early: Some(EarlyStatus {
-            since_ms,
-            committed,
-        }),
-        ..Sight::default()
-    })
-}
-
 #[test]
 fn a_healthy_connection_is_only_watched() {
     let start = Instant::now();
-    let mut keeper = Keeper::new(Wire::Connected, None, 8192, start);
+    let mut keeper = Keeper::new(Wire::Connected, 8192, start);
     for now in (0..10).map(|polls| start + STATUS_PAUSE * polls) {
         assert_eq!(keeper.job(LOCAL, now), Some(Job::Status));
         assert_eq!(keeper.job(&other(), now), None);
@@ -37,7 +26,7 @@ fn a_healthy_connection_is_only_watched() {
 #[test]
 fn a_silent_server_is_left_only_for_a_primary_with_a_lease() {
     let start = Instant::now();
-    let mut keeper = Keeper::new(Wire::Connected, None, 8192, start);
+    let mut keeper = Keeper::new(Wire::Connected, 8192, start);
     let now = start + SUSPECT_AFTER;
     assert_eq!(keeper.job(LOCAL, now), Some(Job::Status));
     assert_eq!(keeper.job(&other(), now), Some(Job::Status));
@@ -55,7 +44,7 @@ fn a_silent_server_is_left_only_for_a_primary_with_a_lease() {
 #[test]
 fn only_a_final_refusal_fails_a_waiting_device() {
     let start = Instant::now();
-    let mut keeper = Keeper::new(Wire::Connected, None, 8192, start);
+    let mut keeper = Keeper::new(Wire::Connected, 8192, start);
     keeper.lost(start);
     let now = start + LONG_OUTAGE * 1000;
     assert_eq!(keeper.job(LOCAL, now), Some(Job::Open));
@@ -68,41 +57,9 @@ fn only_a_final_refusal_fails_a_waiting_device() {
 }
 
 #[test]
-fn an_early_device_reconnects_only_after_its_own_phase_is_committed() {
-    let now = Instant::now();
-    for wire in [Wire::Connected, Wire::Unknown] {
-        let mut keeper = Keeper::new(wire, Some(7), 8192, now);
-        assert_eq!(keeper.seen(LOCAL, early(7, false), now), Step::Nothing);
-        assert_eq!(keeper.seen(LOCAL, None, now), Step::Nothing);
-        keeper.lost(now);
-        assert_eq!(keeper.job(LOCAL, now), Some(Job::Status));
-        assert_eq!(keeper.job(&other(), now), None);
-        assert!(!keeper.wants(LOCAL, now));
-        assert_eq!(keeper.seen(LOCAL, early(7, true), now), Step::Commit);
-        assert_eq!(keeper.job(LOCAL, now), Some(Job::Open));
-    }
-}
-
-#[test]
-fn an_early_device_fails_with_its_phase_or_its_connection() {
-    let now = Instant::now();
-    for (wire, sight) in [
-        (Wire::Connected, SERVES),
-        (Wire::Connected, early(8, true)),
-        (Wire::Unknown, SERVES),
-        (Wire::Lost, early(7, false)),
-        (Wire::Lost, early(8, true)),
-        (Wire::Lost, None),
-    ] {
-        let step = Keeper::new(wire, Some(7), 8192, now).seen(LOCAL, sight, now);
-        assert!(matches!(step, Step::Fail(_)), "{wire:?}, {sight:?}");
-    }
-}
-
-#[test]
 fn a_grown_volume_gets_a_new_connection_before_the_old_one_is_given_up() {
     let now = Instant::now();
-    let mut keeper = Keeper::new(Wire::Connected, None, 4096, now);
+    let mut keeper = Keeper::new(Wire::Connected, 4096, now);
     assert_eq!(keeper.seen(LOCAL, SERVES, now), Step::Open);
     assert!(keeper.wants(LOCAL, now));
     keeper.refused(LOCAL, &OpenError::NotNow(String::new()), now);
@@ -115,19 +72,17 @@ fn a_grown_volume_gets_a_new_connection_before_the_old_one_is_given_up() {
 #[test]
 fn a_new_device_is_opened_only_on_its_own_host() {
     let now = Instant::now();
-    for early in [None, Some(7)] {
-        let mut keeper = Keeper::new(Wire::New, early, 0, now);
-        keeper.lost(now);
-        assert_eq!(keeper.wire(), Wire::New);
-        assert_eq!(keeper.job(LOCAL, now), Some(Job::Open));
-        assert_eq!(keeper.job(&other(), now + LONG_OUTAGE), None);
-    }
+    let mut keeper = Keeper::new(Wire::New, 0, now);
+    keeper.lost(now);
+    assert_eq!(keeper.wire(), Wire::New);
+    assert_eq!(keeper.job(LOCAL, now), Some(Job::Open));
+    assert_eq!(keeper.job(&other(), now + LONG_OUTAGE), None);
 }
 
 #[test]
 fn a_connection_of_an_earlier_holder_is_replaced_by_any_primary() {
     let now = Instant::now();
-    let mut keeper = Keeper::new(Wire::Unknown, None, 8192, now);
+    let mut keeper = Keeper::new(Wire::Unknown, 8192, now);
     assert_eq!(keeper.job(LOCAL, now), Some(Job::Open));
     assert_eq!(keeper.seen(&other(), SERVES, now), Step::Open);
 }
@@ -139,18 +94,14 @@ fn the_search_is_fast_until_the_outage_is_long() {
         [Duration::ZERO, LONG_OUTAGE - SEARCH_PAUSE, LONG_OUTAGE].map(|t| keeper.pause(since + t))
     };
     let urgent = [SEARCH_PAUSE, SEARCH_PAUSE, STATUS_PAUSE];
-    for (wire, early) in [
-        (Wire::New, None),
-        (Wire::Unknown, None),
-        (Wire::Connected, Some(7)),
-    ] {
+    for wire in [Wire::New, Wire::Unknown] {
         assert_eq!(
-            pauses(&Keeper::new(wire, early, 0, start), start),
+            pauses(&Keeper::new(wire, 0, start), start),
             urgent,
             "{wire:?}"
         );
     }
-    let mut keeper = Keeper::new(Wire::Connected, None, 0, start);
+    let mut keeper = Keeper::new(Wire::Connected, 0, start);
     assert_eq!(
         pauses(&keeper, start),
         [STATUS_PAUSE, SEARCH_PAUSE, STATUS_PAUSE]
@@ -165,7 +116,7 @@ fn the_search_is_fast_until_the_outage_is_long() {
 #[test]
 fn only_its_own_server_with_a_lease_keeps_a_connection_from_suspicion() {
     let start = Instant::now();
-    let mut keeper = Keeper::new(Wire::Connected, None, 8192, start);
+    let mut keeper = Keeper::new(Wire::Connected, 8192, start);
     let almost = start + SUSPECT_AFTER - Duration::from_millis(1);
     keeper.seen(LOCAL, Some(Sight::default()), almost);
     keeper.seen(&other(), SERVES, almost);
@@ -177,7 +128,7 @@ fn only_its_own_server_with_a_lease_keeps_a_connection_from_suspicion() {
 fn only_a_larger_volume_needs_a_new_connection() {
     let now = Instant::now();
     for bytes in [None, Some(4096), Some(8192)] {
-        let mut keeper = Keeper::new(Wire::Connected, None, 4096, now);
+        let mut keeper = Keeper::new(Wire::Connected, 4096, now);
         keeper.seen(LOCAL, SERVES, now);
         keeper.connected(Server::Local, 8192, now);
         assert_eq!(keeper.job(LOCAL, now), Some(Job::Status));
@@ -190,7 +141,7 @@ fn only_a_larger_volume_needs_a_new_connection() {
 fn an_adopted_connection_stays_until_the_server_lacks_it_or_the_volume_grows() {
     let now = Instant::now();
     let job_after = |sight| {
-        let mut keeper = Keeper::new(Wire::Adopted, None, 8192, now);
+        let mut keeper = Keeper::new(Wire::Adopted, 8192, now);
         keeper.seen(LOCAL, sight, now);
         assert_eq!(
             keeper.job(&other(), now).is_some(),
