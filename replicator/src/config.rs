@@ -56,6 +56,9 @@ pub struct ReplicaConfig {
     pub drop_after_ms: u32,
     /// The policy for a resync that has no space to stage its data.
     pub without_room: WithoutRoom,
+    /// The feature level below which the driver connects no peer. A Primary raises the resource to
+    /// it (M9).
+    pub level_min: u16,
 }
 
 impl ReplicaConfig {

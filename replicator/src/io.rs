@@ -107,8 +107,7 @@ pub enum Input<'a, B> {
         /// The node at the other end.
         peer: NodeId,
     },
-    /// The contents of a peer's hello. Passed before the peer's [`Input::PeerUp`]. If the driver
-    /// omits this event, the peer is assumed to run the first release.
+    /// The contents of a peer's hello. Passed before the peer's [`Input::PeerUp`].
     PeerKnows {
         /// The peer that sent the hello.
         peer: NodeId,
@@ -314,7 +313,7 @@ pub enum AdminCommand {
         /// The rate limit. 0 uses all the bandwidth that clients leave free.
         bytes_per_second: u64,
     },
-    /// Raises the resource's feature level to the highest that all its nodes support. Older
+    /// Raises the resource's feature level to that of this version. Older
     /// versions are rejected from then on. Completes when the change is committed.
     RaiseLevel {
         /// When to stop waiting.

@@ -10,12 +10,6 @@ use std::str::FromStr;
 
 use crate::types::*;
 
-/// The feature level from which a resource has write leases and reservations.
-pub const WRITE_LEASE_LEVEL: u16 = 2;
-
-/// The feature level from which a Primary reports committed records to the owner of a lease (W3).
-pub const KNOWN_RECORD_LEVEL: u16 = 4;
-
 /// The number of a write lease. Committed numbers rise within a history, across all volumes. 0
 /// means "none".
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
@@ -113,9 +107,6 @@ impl ClaimRefusal {
 /// Why a write lease is not granted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TakeRefusal {
-    /// The resource's feature level is below [`WRITE_LEASE_LEVEL`].
-    #[error("the resource has no write leases yet: update all nodes, then run replctl upgrade")]
-    Level,
     /// This node does not serve as Primary.
     #[error("this node is not a serving Primary")]
     NotServing,
@@ -148,9 +139,6 @@ pub enum TakeRefusal {
         "the volume has an unfinished rewind: replctl status shows how to finish or abandon it"
     )]
     Rewinding,
-    /// The resource's feature level is too low for a rewind.
-    #[error("the resource cannot be rewound yet: update all nodes, then run replctl upgrade")]
-    RewindLevel,
 }
 
 /// An order for the driver about a connection with a claim.

@@ -71,6 +71,7 @@ impl SingleNode {
             requests_max: 256,
             drop_after_ms: 0,
             without_room: replicator::WithoutRoom::Wait,
+            level_min: replicator::wire::hello::LEVEL_MIN,
         };
         let [mut meta, mut label, mut sums] = [meta, label, Vec::new()].map(Image);
         let recovered = recover(&mut meta, &mut label, &mut sums, &config)

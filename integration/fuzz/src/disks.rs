@@ -38,6 +38,7 @@ fn config() -> ReplicaConfig {
         requests_max: 16,
         drop_after_ms: 0,
         without_room: WithoutRoom::Wait,
+        level_min: replicator::wire::hello::LEVEL_MIN,
     }
 }
 

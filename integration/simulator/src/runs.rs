@@ -161,14 +161,11 @@ fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
     }
     options.hands_over_vote = variations >= 11 && Rng::stream(seed, "hand-over").chance(70);
     let mut c = Cluster::new(seed, options);
-    // The resource then stays at level 1, without write leases and reservations.
+    // The fault "upgrade" installs this version later.
     if variations < 5 || !c.options.owners && owners.chance(20) {
-        c.nodes.iter_mut().for_each(|node| node.level = 1);
+        c.run_old_version(0);
     } else if variations >= 10 && c.options.has_undo() && Rng::stream(seed, "upgrade").chance(25) {
-        // The fault "upgrade" raises the level later.
-        c.nodes
-            .iter_mut()
-            .for_each(|node| node.level = SHARING_LEVEL - 1);
+        c.run_old_version(SHARING_LEVEL - 1);
     }
     c.tracing = trace;
     c.trace(|| format!("{:?}", c.options));

@@ -119,6 +119,8 @@ fn an_adopted_cluster_has_its_images_on_every_node() {
         scene.cluster.start_all().expect("the nodes start");
         scene.promote(B);
         assert_serves(&scene, B, "last");
+        // The pack has level 0, which has no write leases.
+        crate::write_leases::take(&scene, B, false).expect("a write lease");
         assert_stored(scene, B, "last");
     }
 }

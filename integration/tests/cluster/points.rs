@@ -47,15 +47,6 @@ fn scene(undo_size: &str) -> Scene {
             .expect_done(node, &["adjust"])
             .expect("adjusted");
     }
-    let has_marks = |cluster: &mut Cluster| {
-        Ok(cluster
-            .expect_done(A, &["upgrade"])
-            .map_err(|e| e.to_string()))
-    };
-    scene
-        .cluster
-        .wait("the newest feature level", BOUND, has_marks)
-        .expect("it succeeds");
     scene
         .open(A, "db")
         .write_at(0, &contents(1), false)

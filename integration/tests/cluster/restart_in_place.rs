@@ -338,7 +338,7 @@ fn a_node_does_not_restart_with_files_that_do_not_lead_to_its_peers() {
 }
 
 #[test]
-fn write_leases_and_restarts_wait_for_the_upgrade() {
+fn an_adopted_disk_has_write_leases_and_restarts_in_place() {
     let mut scene = Scene::configured(Spec {
         nodes: vec!["pbx-a".into()],
         ..small()
@@ -348,20 +348,10 @@ fn write_leases_and_restarts_wait_for_the_upgrade() {
         let image = fs::File::create(scene.cluster.store(0, &volume)).expect("made");
         image.set_len(bytes).expect("sized");
     }
-    // An adopted resource begins at the lowest feature level.
     let created = scene.cluster.expect_done(0, &["create", "--adopt"]);
     created.expect("adopted");
     scene.cluster.start(0).expect("it starts");
     scene.promote(0);
-    assert!(matches!(
-        take(&scene, 0, false),
-        Err(LeaseError::Unsupported)
-    ));
-    assert!(refusal(&scene).message.contains("replctl upgrade"));
-    scene
-        .cluster
-        .expect_done(0, &["upgrade"])
-        .expect("upgraded");
     let lease = take(&scene, 0, false).expect("granted");
     assert!(request(&scene, 0).expect("restarted").is_primary);
     connect(&mut scene, 0, &lease).flush().expect("served");

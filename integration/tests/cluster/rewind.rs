@@ -39,11 +39,8 @@ fn serving(spec: Spec) -> Scene {
     scene
 }
 
-/// Waits until the resource has marks, and every node has a point.
+/// Waits until every node has a point.
 pub(crate) fn await_undo(scene: &mut Scene) {
-    await_report(scene, A, "the level is raised", |r| {
-        r.feature_level >= Some(5)
-    });
     for at in 0..scene.cluster.len() {
         await_points(scene, at, |points| !points.is_empty());
     }

@@ -73,6 +73,7 @@ pub(crate) fn config(me: usize) -> ReplicaConfig {
         requests_max: 256,
         drop_after_ms: 0,
         without_room: replicator::WithoutRoom::Wait,
+        level_min: replicator::wire::hello::LEVEL_MIN,
     }
 }
 

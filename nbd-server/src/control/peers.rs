@@ -41,7 +41,7 @@ use repl_cluster::host::send_queues::SocketId;
 use repl_cluster::host::waiting::WaitingRoom;
 use replicator::io::{AdminCommand, DropReason};
 use replicator::types::{Epoch, NODES_MAX, NodeId};
-use replicator::wire::hello::{HELLO_BYTES, Hello, HelloError};
+use replicator::wire::hello::{HELLO_BYTES, Hello, HelloError, LEVEL_MIN};
 use tokio::sync::Notify;
 
 use self::link::{Ends, Link};
@@ -234,7 +234,7 @@ impl Peers {
     /// level.
     fn expected(&self, from: &str, to: &str) -> Hello {
         Hello {
-            level: self.cx.snapshot().view.level,
+            level: self.cx.snapshot().view.level.max(LEVEL_MIN),
             ..self.hello(from, to)
         }
     }

@@ -22,7 +22,6 @@ use repl_cluster::restart::{
 use replicator::reservation::ReservationView;
 use replicator::types::Time;
 use replicator::view::{Role, Suspended};
-use replicator::write_lease::WRITE_LEASE_LEVEL;
 use tokio::sync::{Notify, watch};
 
 use crate::control::common::deadlines::{deadline_in, time_until};
@@ -197,12 +196,6 @@ impl Restarts {
         self.cx.refuse_if_stopping()?;
         if let Some(silence) = &snapshot.trouble.silence {
             return Err(failed(format!("{silence}; check that device first")));
-        }
-        if is_primary && view.level < WRITE_LEASE_LEVEL {
-            return Err(failed(format!(
-                "a Primary can restart in place only at feature level {WRITE_LEASE_LEVEL}: install \
-                 this version on all hosts, and run replctl upgrade"
-            )));
         }
         if view.suspended == Suspended::User {
             return Err(failed(

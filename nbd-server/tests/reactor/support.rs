@@ -386,6 +386,7 @@ impl Node {
             requests_max,
             drop_after_ms: 0,
             without_room: replicator::WithoutRoom::Wait,
+            level_min: replicator::wire::hello::LEVEL_MIN,
         };
         Self::spawn(dir, requests_max, control, move |mut ground| {
             let journal = ground.journal.as_mut().ok_or("no journal")?;

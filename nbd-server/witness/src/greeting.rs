@@ -13,7 +13,7 @@ use repl_cluster::admin::hello::{Purpose, Query};
 use repl_cluster::admin::roster::{Greeting, ProcessTag, Roster};
 use repl_cluster::host::waiting::{Ticket, WaitingRoom};
 use repl_cluster::tls::identity::Identity;
-use replicator::wire::hello::{FEATURE_LEVEL, HELLO_BYTES, Hello, HelloError};
+use replicator::wire::hello::{FEATURE_LEVEL, HELLO_BYTES, Hello, HelloError, LEVEL_MIN};
 use replicator::wire::numbers::NodeList;
 use rustls::server::Acceptor;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -25,7 +25,7 @@ use tokio_rustls::LazyConfigAcceptor;
 use super::cluster::Cluster;
 use super::registry::Registry;
 use super::stream::{ACCEPT_PAUSE, Stream, TIMEOUT, read_line, send};
-use super::{LEVEL, link, queries, seat};
+use super::{link, queries, seat};
 
 /// The most connections that are not authenticated yet.
 pub(super) const UNIDENTIFIED_MAX: u32 = 512;
@@ -115,7 +115,9 @@ async fn identify(registry: &Registry, mut socket: TcpStream) -> io::Result<Opti
     let first = read_hello(&mut socket).await?;
     let answer = answer_to(&first, NodeList::default());
     let refusal = match first {
-        Hello { level: ..LEVEL, .. } => "this version cannot use repl-witness: upgrade it",
+        Hello {
+            level: ..LEVEL_MIN, ..
+        } => "this version cannot use repl-witness: upgrade it",
         Hello { encrypts: true, .. } => "",
         _ => "repl-witness accepts only encrypted connections: run `replctl certs` on this host",
     };

@@ -37,6 +37,3 @@ mod tests;
 pub use cli::{command, main};
 
 pub use repl_cluster::config::limits::WITNESS_PROGRAM as PROGRAM;
-
-/// The feature level from which a node dials this witness and sends it a roster.
-const LEVEL: u16 = 3;

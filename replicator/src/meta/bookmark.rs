@@ -8,9 +8,6 @@ use arrayvec::ArrayString;
 use crate::layout::Field;
 use crate::types::NUMBER_MAX;
 
-/// The feature level from which a resource has bookmarks and rewinds.
-pub const BOOKMARK_LEVEL: u16 = 5;
-
 /// The longest name of a bookmark, in bytes of UTF-8.
 pub const BOOKMARK_BYTES_MAX: usize = 200;
 

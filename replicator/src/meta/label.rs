@@ -10,9 +10,10 @@ use crate::checksum::{Seal, SealError};
 use crate::journal::batch::JOURNAL_VERSION;
 use crate::journal::log::Tail;
 use crate::layout::Place;
-use crate::meta::config::{ConfigAt, Name};
+use crate::meta::config::{ClusterConfig, ConfigAt, Name};
 use crate::meta::superblock::{COPIES, META_BYTES, Resync, Superblock, VolumeRecord, copy_offset};
 use crate::types::*;
+use crate::wire::hello::LEVEL_MIN;
 
 const SEAL: Seal = Seal {
     magic: 0x4e52_554f_4a50_5052, // "RPPJOURN"
@@ -151,7 +152,10 @@ pub fn format_image(
 ) -> (Vec<u8>, Vec<u8>) {
     let (_, label) = format_node(params);
     let fresh = new_superblock(params);
-    let alone = fresh.alone_after(None);
+    let alone = ClusterConfig {
+        level: LEVEL_MIN,
+        ..fresh.alone_after(None)
+    };
     let superblock = Superblock {
         uuid,
         history,

@@ -59,6 +59,7 @@ fn config() -> ReplicaConfig {
         requests_max: 16,
         drop_after_ms: 0,
         without_room: crate::replica::WithoutRoom::Wait,
+        level_min: 0,
     }
 }
 

@@ -25,7 +25,7 @@ pub use resync::{ASKED_BLOCKS_MAX, ASKED_GROUPS_MAX, Blocks, Changed, ResyncFrom
 pub use verify::{
     BAD_NAMED_MAX, CHECKED_BLOCKS_MAX, CheckAsk, Checked, Mend, Verified, VerifyFrame,
 };
-pub(crate) use vote::{Presence, Session, Stance, VOTE_NOTES_LEVEL, VoteNote};
+pub(crate) use vote::{Presence, Session, Stance, VoteNote};
 
 /// The size of a frame's header in bytes.
 pub const FRAME_HEADER_BYTES: usize = 32;

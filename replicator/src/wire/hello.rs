@@ -25,6 +25,9 @@ pub const WIRE_VERSION: u16 = 3;
 /// Level 8 lets the two rings of an undo file share their data.
 pub const FEATURE_LEVEL: u16 = 8;
 
+/// The lowest feature level of a peer, and of a resource that this version serves (M9).
+pub const LEVEL_MIN: u16 = 8;
+
 /// The size of a hello in bytes.
 pub const HELLO_BYTES: usize = 512;
 
@@ -125,9 +128,9 @@ pub enum HelloError {
          versions on all nodes"
     )]
     Version(u16),
-    /// The peer's feature level is lower than the resource's.
+    /// The peer's feature level is lower than the resource's, or than [`LEVEL_MIN`].
     #[error(
-        "node \"{0}\" runs an older version than this upgraded resource needs; install the \
+        "node \"{0}\" runs an older version than this node or the resource needs; install the \
          current version there"
     )]
     TooOld(String),

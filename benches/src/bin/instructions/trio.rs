@@ -123,6 +123,7 @@ impl Node {
             requests_max: 256,
             drop_after_ms: 3000,
             without_room: WithoutRoom::Wait,
+            level_min: replicator::wire::hello::LEVEL_MIN,
         };
         let (journal, store) = (Scratch::with(&label), Scratch::with(&BLOCK));
         let [mut meta, mut label, mut sums] = [meta, label, Vec::new()].map(Image);

@@ -3,7 +3,6 @@
 
 use replicator::types::{Epoch, Time};
 use replicator::view::{Membership, PeerView, Role, View};
-use replicator::wire::frame::vote::EXEMPTION_LEVEL;
 
 use super::log::LogChecker;
 use crate::model::node::Node;
@@ -49,7 +48,6 @@ impl Exemption {
         let is_alone = configs.iter().all(|config| config.members() == 1);
         self.is_exempt = node.continues_alone
             && is_alone
-            && view.level >= EXEMPTION_LEVEL
             && !view.fenced
             && (self.is_exempt || local < supported_until);
         if self.is_exempt {

@@ -3,7 +3,6 @@
 
 use replicator::io::{AdminCommand, DiskError};
 use replicator::types::BLOCK_BYTES;
-use replicator::undo::chunk::SHARING_LEVEL;
 use replicator::undo::driver::UndoView;
 use replicator::undo::geometry::RingId;
 use replicator::wire::hello::FEATURE_LEVEL;
@@ -32,24 +31,31 @@ pub(super) fn set_bookmark(c: &mut Cluster, rng: &mut Rng) -> bool {
     node.map(|node| c.begin_bookmark(node)).is_some()
 }
 
-/// Raises the level of a resource whose rings do not share data yet.
-pub(super) fn upgrade(c: &mut Cluster, _: &mut Rng) -> bool {
+/// Installs this version over an older one. Later, raises the level by a command or by a restart of
+/// the Primary (M9).
+pub(super) fn upgrade(c: &mut Cluster, rng: &mut Rng) -> bool {
     let Some(primary) = c
         .primary()
-        .filter(|p| c.nodes[*p].view.level == SHARING_LEVEL - 1)
+        .filter(|p| c.nodes[*p].view.level < FEATURE_LEVEL)
     else {
         return false;
     };
     if c.nodes[primary].level < FEATURE_LEVEL {
-        // A node announces its level when it connects.
-        for node in 0..c.nodes.len() {
-            c.nodes[node].level = FEATURE_LEVEL;
-            (0..node).for_each(|other| c.reset(other, node));
-        }
+        c.install_this_version();
         return false;
     }
+    let restarts = rng.chance(60);
+    if restarts {
+        c.crash(primary, false);
+        c.restart(primary);
+    }
     let deadline = c.deadline(primary, 2000 * MS);
-    c.admin(primary, AdminCommand::RaiseLevel { deadline });
+    let command = if restarts {
+        AdminCommand::Promote { deadline }
+    } else {
+        AdminCommand::RaiseLevel { deadline }
+    };
+    c.admin(primary, command);
     true
 }
 

@@ -13,7 +13,7 @@ use replicator::types::*;
 use replicator::undo::driver::UndoView;
 use replicator::view::{DiskState, PeerView, View};
 use replicator::wire::frame::Frame;
-use replicator::wire::hello::FEATURE_LEVEL;
+use replicator::wire::hello::{FEATURE_LEVEL, LEVEL_MIN};
 use replicator::{Replica, ReplicaConfig};
 
 use super::clock::{Clock, MS};
@@ -114,6 +114,8 @@ pub(crate) struct Node {
     pub(crate) numbering: Numbering,
     /// The feature level that the node announces to its peers.
     pub(crate) level: u16,
+    /// The lowest feature level of the installed program, which the next start takes (M9).
+    pub(crate) installed_level_min: u16,
     /// The setting `continue_alone`. A start takes it from the cluster's options.
     pub(crate) continues_alone: bool,
     pub(crate) clock: Clock,
@@ -183,6 +185,7 @@ impl Node {
         Self {
             index: usize::from(config.me.0),
             level: FEATURE_LEVEL,
+            installed_level_min: LEVEL_MIN,
             continues_alone: false,
             clock: Clock::default(),
             // The nodes disagree about the time of day by some seconds.
@@ -246,6 +249,7 @@ impl Node {
     pub(crate) fn begin_boot(&mut self) {
         assert!(!self.is_up(), "node {} is already running", self.index);
         self.boot += 1;
+        self.config.level_min = self.installed_level_min;
         self.wake_at = u64::MAX;
         self.frozen_until = 0;
         self.drained = false;

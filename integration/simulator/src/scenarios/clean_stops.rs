@@ -132,18 +132,6 @@ fn a_stop_is_bounded_if_the_primary_does_not_answer() {
 }
 
 #[test]
-fn a_primary_of_an_early_version_is_not_asked() {
-    let mut c = Cluster::new(7, pair());
-    c.nodes.iter_mut().for_each(|node| node.level = 1);
-    c.run_for(SECOND);
-    c.must_promote(A);
-    c.until_caught_up(A);
-    stop_within(&mut c, B, PAUSE);
-    assert_eq!(c.peer_view(A, B).membership, Membership::Full);
-    c.must_write(A, 0, 0, 1);
-}
-
-#[test]
 fn the_successor_serves_at_once_whenever_the_former_primary_stops() {
     // The stop comes before, in and after the successor's promotion.
     for after in 0..40 {

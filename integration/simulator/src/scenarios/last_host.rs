@@ -1,7 +1,6 @@
 //! The only member continues without votes (O1), until one of the endings of O2.
 
 use replicator::view::Membership;
-use replicator::wire::frame::vote::EXEMPTION_LEVEL;
 
 use super::forced_promotion::force_and_wait;
 use super::*;
@@ -235,13 +234,10 @@ fn a_higher_promise_ends_the_exemption() {
 }
 
 #[test]
-fn the_exemption_needs_the_feature_level_and_the_setting_on_both_hosts() {
-    for lacking in [A, B, W] {
+fn the_exemption_needs_the_setting_on_both_hosts() {
+    for lacking in [A, B] {
         let mut c = Cluster::new(13, options());
-        match lacking {
-            W => c.nodes[W].level = EXEMPTION_LEVEL - 1,
-            host => c.post(host, NodeEvent::ContinueAlone(false)),
-        }
+        c.post(lacking, NodeEvent::ContinueAlone(false));
         c.run_for(SECOND);
         c.must_promote(A);
         c.until_caught_up(A);

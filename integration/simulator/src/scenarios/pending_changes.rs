@@ -1,7 +1,6 @@
 //! A member is lost while a membership change is pending (M8).
 
 use replicator::view::Membership;
-use replicator::wire::hello::FEATURE_LEVEL;
 
 use super::membership::options;
 use super::*;
@@ -10,13 +9,12 @@ use super::*;
 /// upgrade.
 fn with_interrupted_upgrade(seed: u64, witnesses: usize) -> Cluster {
     let mut c = Cluster::new(seed, options(2, witnesses));
-    c.nodes[B].level = 0;
+    c.run_old_version(0);
     c.run_for(SECOND);
     c.must_promote(A);
     c.until_caught_up(A);
-    c.crash(B, KILL);
-    c.nodes[B].level = FEATURE_LEVEL;
-    c.restart_and_catch_up(A, B);
+    c.install_this_version();
+    c.run_for(SECOND);
     c.until_membership(A, B, Membership::Full);
     c.must_write(A, 0, 3, 2);
     let deadline = c.deadline(A, 60 * SECOND);

@@ -1,6 +1,5 @@
 //! Reservations (R1 to R6): no other node is promoted while the Primary replaces its process.
 
-use super::protocol_levels::at_level_zero;
 use super::write_leases::attached;
 use super::*;
 
@@ -188,10 +187,8 @@ fn the_voters_change_only_after_the_reservation() {
 }
 
 #[test]
-fn only_the_primary_of_an_upgraded_resource_reserves_and_only_for_a_bounded_time() {
-    let mut c = at_level_zero(13);
-    assert!(is_failure(&c.reserve(A), "replctl upgrade"));
-    assert_eq!(c.raise_level(A), Ok(()));
+fn only_the_primary_reserves_and_only_for_a_bounded_time() {
+    let mut c = serving(13, Options::default());
     assert!(c.reserve(B).is_err());
     let id = c.begin_reserve(A, 120_001);
     assert!(is_failure(&c.await_result(id), "120000 ms"));

@@ -1,6 +1,6 @@
 //! The owner of a write lease returns to a cluster that was restored from a snapshot (W3).
 
-use replicator::write_lease::{Claim, ClaimRefusal, KNOWN_RECORD_LEVEL};
+use replicator::write_lease::{Claim, ClaimRefusal};
 
 use super::write_leases::{IF_FREE, attached};
 use super::*;
@@ -93,18 +93,5 @@ fn a_term_reports_no_record_before_it_has_accepted_the_claim() {
     assert!(c.writers.known[&claim] > known);
     c.hang_up_now(connection);
     c.reconnect_and_write(B, claim);
-    c.conclude();
-}
-
-#[test]
-fn no_record_is_reported_while_an_older_node_could_get_the_claim() {
-    let mut c = Cluster::new(5, Options::default());
-    c.nodes[C].level = KNOWN_RECORD_LEVEL - 1;
-    c.run_for(SECOND);
-    c.must_promote(A);
-    c.until_caught_up(A);
-    assert!(c.raise_level(A).is_err(), "C lacks the newest level");
-    c.attach(A, IF_FREE);
-    assert!(c.writers.known.is_empty());
     c.conclude();
 }

@@ -3,7 +3,6 @@
 use replicator::write_lease::{Claim, ClaimRefusal, TakeRefusal};
 
 use super::forced_promotion::force_and_wait;
-use super::protocol_levels::at_level_zero;
 use super::resync::fill_the_journal;
 use super::*;
 use crate::model::client::{Kind, Request};
@@ -349,10 +348,8 @@ fn a_released_lease_is_free_at_once_and_a_repeated_release_spares_the_next() {
 }
 
 #[test]
-fn only_the_primary_of_an_upgraded_resource_grants_leases() {
-    let mut c = at_level_zero(16);
-    assert_eq!(c.take(A, TAKE_OVER), Err(TakeRefusal::Level));
-    assert_eq!(c.raise_level(A), Ok(()));
+fn only_the_primary_grants_leases() {
+    let mut c = serving(16, Options::default());
     assert_eq!(c.take(B, TAKE_OVER), Err(TakeRefusal::NotServing));
     assert_eq!(c.take_volume(A, 2, TAKE_OVER), Err(TakeRefusal::NoVolume));
     c.attach(A, IF_FREE);

@@ -8,7 +8,7 @@ use super::checks::Checkers;
 use super::cloud::Cloud;
 use super::host::Host;
 use super::moves::Mover;
-use super::setup::{Client, Setup, host_named};
+use super::setup::{Setup, host_named};
 use crate::rng::Rng;
 use crate::world::{Cluster, SECOND};
 
@@ -36,9 +36,6 @@ impl Site {
         let mut c = Cluster::new(seed, setup.options(&mut rng));
         c.tracing = trace;
         c.trace(|| format!("{setup:?}"));
-        if setup.client == Client::Plain {
-            c.nodes.iter_mut().for_each(|node| node.level = 1);
-        }
         c.run_for(SECOND / 2);
         c.promote(rng.index(setup.hosts), 20 * SECOND)
             .expect("the first promotion succeeds");

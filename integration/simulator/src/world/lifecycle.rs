@@ -6,6 +6,7 @@ use replicator::recover::{Recovered, Summary, recover_with, recover_witness};
 use replicator::store::sums::{BlockSum, SumTable, Table};
 use replicator::types::*;
 use replicator::view::Role;
+use replicator::wire::hello::{FEATURE_LEVEL, LEVEL_MIN};
 use replicator::{Replica, ReplicaConfig};
 
 use super::cluster::Cluster;
@@ -15,6 +16,7 @@ use crate::model::disk::Reading;
 use crate::model::disks::{Disks, STORES};
 use crate::model::events::Event;
 use crate::model::memory::SimMemory;
+use crate::model::node::NodeEvent;
 use crate::model::summary::Summaries;
 use crate::rng::Rng;
 
@@ -84,6 +86,26 @@ impl Cluster {
     pub(crate) fn restart(&mut self, node: usize) {
         self.within(node, |c| c.observe_fork(node));
         self.within(node, |c| c.start(node));
+    }
+
+    /// Makes all nodes act like a version with feature level `level`, before the first promotion.
+    pub(crate) fn run_old_version(&mut self, level: u16) {
+        for node in 0..self.nodes.len() {
+            let n = &mut self.nodes[node];
+            (n.level, n.installed_level_min, n.config.level_min) = (level, level, level);
+            self.post(node, NodeEvent::Config);
+        }
+    }
+
+    /// Installs this version on all nodes. Each then acts like 0.7.0 until its next start: it
+    /// supports the newest level, but does not raise the resource.
+    pub(crate) fn install_this_version(&mut self) {
+        for node in 0..self.nodes.len() {
+            let n = &mut self.nodes[node];
+            (n.level, n.installed_level_min) = (FEATURE_LEVEL, LEVEL_MIN);
+            // A node announces its level when it connects.
+            (0..node).for_each(|other| self.reset(other, node));
+        }
     }
 
     fn start(&mut self, node: usize) {

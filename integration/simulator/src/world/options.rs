@@ -103,6 +103,7 @@ impl Options {
             requests_max: self.requests_max,
             drop_after_ms: self.drop_after_ms,
             without_room: self.without_room,
+            level_min: replicator::wire::hello::LEVEL_MIN,
             nodes: names,
         }
     }

@@ -245,6 +245,11 @@ impl Cluster {
             }
         }
         let (n, history) = (&self.nodes[node], &self.history);
+        assert!(
+            !view.serving || view.level >= n.config.level_min,
+            "M9: node {node} serves at feature level {}",
+            view.level
+        );
         if view.serving && !n.view.serving {
             history
                 .write_leases

@@ -135,7 +135,7 @@ fn a_seeded_node_has_every_feature() {
 }
 
 #[test]
-fn an_adopted_and_upgraded_cluster_has_every_feature() {
+fn an_adopted_cluster_has_every_feature() {
     let mut scene = Scene::configured(origin());
     let data = [b"adopted".repeat(MIB), vec![0; 2 * MIB]].concat();
     recreate(&mut scene, A, "create --adopt", &data);
@@ -144,7 +144,6 @@ fn an_adopted_and_upgraded_cluster_has_every_feature() {
         recreate(&mut scene, at, "create", &[]);
         admit(&mut scene, A, at);
     }
-    expect(&scene, A, "upgrade", 0, "");
     assert!(image(&scene, A, "db").starts_with(&data));
     use_every_feature(scene, A);
 }

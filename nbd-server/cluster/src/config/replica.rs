@@ -22,6 +22,7 @@ impl Config {
             .map(|(index, _)| NodeId(index))
             .collect();
         Ok(ReplicaConfig {
+            level_min: replicator::wire::hello::LEVEL_MIN,
             resource: core_name(&self.resource)?,
             nodes: nodes?,
             witnesses,

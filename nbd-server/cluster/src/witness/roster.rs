@@ -62,6 +62,7 @@ impl Roster {
             requests_max: 1,
             drop_after_ms: 0,
             without_room: WithoutRoom::Wait,
+            level_min: replicator::wire::hello::LEVEL_MIN,
         };
         self.next_config(&start).expect("the roster was checked")
     }

@@ -11,7 +11,7 @@ use nix::errno::Errno;
 use replicator::io::Input;
 use replicator::memory::{Buffer, Memory, Purpose};
 use replicator::types::*;
-use replicator::wire::frame::codec::{SHORT_BATCH_LEVEL, encode_short};
+use replicator::wire::frame::codec::encode_short;
 use replicator::wire::frame::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES, Frame, FrameError, FrameHeader, encode,
 };
@@ -73,8 +73,6 @@ pub struct Peer {
     link: Link,
     conn: ConnId,
     node: NodeId,
-    /// The feature level in the peer's hello.
-    level: u16,
     intake: Intake,
     queue: VecDeque<(Frame, Option<PoolBuffer>)>,
     frames: PoolBuffer,
@@ -116,7 +114,6 @@ impl Peer {
             link,
             conn,
             node,
-            level: 0,
             intake: Intake::Frames,
             queue: VecDeque::with_capacity(QUEUE_MAX),
             frames: pool.alloc_connection(FRAME_BLOCKS)?,
@@ -126,11 +123,6 @@ impl Peer {
             dirty: false,
             reported: false,
         })
-    }
-
-    /// Sets the peer's feature level, which decides how batches are sent to it.
-    pub(super) fn with_level(self, level: u16) -> Self {
-        Self { level, ..self }
     }
 
     /// Returns the id by which the core refers to this connection.
@@ -333,7 +325,7 @@ impl Peer {
             }
             let out = &mut arena[used..];
             let (bytes, covered) = match (frame, batch) {
-                (Frame::Append { .. }, Some(batch)) if self.level >= SHORT_BATCH_LEVEL => {
+                (Frame::Append { .. }, Some(batch)) => {
                     (encode_short(frame, batch.bytes(), out), BLOCK_BYTES)
                 }
                 _ => {

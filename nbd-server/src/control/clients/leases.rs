@@ -121,16 +121,12 @@ impl Clients {
     }
 
     /// Takes a volume's lease for a program on this host.
-    /// Returns `None` if the resource's feature level has no write leases.
     pub(crate) async fn take_lease(
         &self,
         (name, taking): (&str, Taking),
         timeout_ms: u64,
-    ) -> Result<Option<Lease>, AdminError> {
+    ) -> Result<Lease, AdminError> {
         self.cx.await_first_snapshot().await;
-        if self.cx.snapshot().view.level < replicator::write_lease::WRITE_LEASE_LEVEL {
-            return Ok(None);
-        }
         self.serving().map_err(|why| self.not_serving(why))?;
         let (volume, name) = self.writable_volume(name)?;
         self.grant((volume, &name), taking, timeout_ms).await
@@ -142,7 +138,7 @@ impl Clients {
         (volume, name): (VolumeId, &str),
         taking: Taking,
         timeout_ms: u64,
-    ) -> Result<Option<Lease>, AdminError> {
+    ) -> Result<Lease, AdminError> {
         let deadline = deadline_in(timeout_ms);
         let ((decision, decided), (committed, answer)) = (oneshot::channel(), oneshot::channel());
         self.cx.data.send(ToData::TakeLease {
@@ -154,7 +150,6 @@ impl Clients {
         });
         let claim = match await_data_thread(decided, ANSWER_TIMEOUT).await? {
             Ok(claim) => claim,
-            Err(TakeRefusal::Level) => return Ok(None),
             Err(refusal @ TakeRefusal::NoClient) => {
                 return Err(AdminError::new(
                     ExitCode::Usage,
@@ -174,10 +169,10 @@ impl Clients {
         };
         let timeout = time_until(deadline) + ANSWER_TIMEOUT;
         await_data_thread(answer, timeout).await??;
-        Ok(Some(Lease {
+        Ok(Lease {
             number: claim.number.0,
             export: format!("{name}{CLAIM_SEPARATOR}{claim}"),
-        }))
+        })
     }
 
     /// Looks up a volume. The empty name selects the only one.

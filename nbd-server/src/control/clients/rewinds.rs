@@ -24,7 +24,7 @@ impl Clients {
         name: &str,
         replaces: Option<u32>,
         timeout_ms: u64,
-    ) -> Result<Option<Lease>, AdminError> {
+    ) -> Result<Lease, AdminError> {
         self.serving(None).map_err(|why| self.not_serving(why))?;
         let snapshot = self.cx.snapshot();
         let Some((volume, _)) = snapshot.volumes.find(name) else {

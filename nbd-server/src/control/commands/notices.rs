@@ -3,7 +3,6 @@
 use repl_cluster::config::size;
 use replicator::io::AdminCommand;
 use replicator::types::NodeId;
-use replicator::wire::hello::FEATURE_LEVEL;
 
 use super::Commands;
 
@@ -19,23 +18,8 @@ impl Commands {
             AdminCommand::RemoveVolume { volume, .. } => Some(format!(
                 "remove {volume} from the config file on every node; store files are kept with the suffix .removed"
             )),
-            AdminCommand::RaiseLevel { .. } => self.upgrade_notice(),
             _ => None,
         }
-    }
-
-    /// Names the nodes that keep the resource below this version's feature level.
-    fn upgrade_notice(&self) -> Option<String> {
-        let view = self.cx.snapshot().view;
-        let older = view.peers.iter().filter(|peer| peer.level < FEATURE_LEVEL);
-        let names: Vec<_> = older.map(|peer| self.cx.name_of(peer.node)).collect();
-        (view.level < FEATURE_LEVEL).then(|| {
-            format!(
-                "the resource has feature level {} of {FEATURE_LEVEL}: install this version on {}, and run replctl upgrade again",
-                view.level,
-                names.join(" and ")
-            )
-        })
     }
 
     /// Describes the redundancy that is left without the dropped node.
@@ -176,22 +160,5 @@ mod tests {
             let notice = |node| Commands::new(&bench.cx).disconnect_notice(NodeId(node));
             assert_eq!((notice(1).is_some(), notice(2)), (warns, None));
         }
-    }
-
-    #[test]
-    fn an_incomplete_upgrade_names_only_the_older_nodes() {
-        let bench = Bench::new(3);
-        let mut peers = [1, 2].map(|node| peer(node, Role::Secondary));
-        (peers[0].level, peers[1].level) = (FEATURE_LEVEL, FEATURE_LEVEL - 1);
-        let notice = |level| {
-            bench.publish(|s| (s.view.level, s.view.peers) = (level, peers.into_iter().collect()));
-            Commands::new(&bench.cx).upgrade_notice()
-        };
-        assert!(
-            notice(FEATURE_LEVEL - 1)
-                .unwrap()
-                .contains("version on c, and")
-        );
-        assert_eq!(notice(FEATURE_LEVEL), None);
     }
 }

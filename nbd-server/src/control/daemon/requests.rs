@@ -51,7 +51,7 @@ impl Handler for Daemon {
     async fn answer(&self, request: Request) -> Result<Response, AdminError> {
         let command_line = request.command();
         let result = self.dispatch(request).await;
-        if let Some(line) = command_line.filter(|_| result != Ok(Response::NoLeases {})) {
+        if let Some(line) = command_line {
             self.cx.history.record_command(line, &result);
         }
         result
@@ -231,7 +231,7 @@ impl Daemon {
                     Taking::IfFree
                 };
                 let lease = self.clients.take_lease((&volume, taking), timeout_ms);
-                Ok(lease.await?.map_or(Response::NoLeases {}, Response::Lease))
+                lease.await.map(Response::Lease)
             }
             Request::AdoptClient {
                 volume,
@@ -240,7 +240,7 @@ impl Daemon {
             } => {
                 let taking = Taking::Adopting(socket_inode);
                 let lease = self.clients.take_lease((&volume, taking), timeout_ms);
-                Ok(lease.await?.map_or(Response::NoLeases {}, Response::Lease))
+                lease.await.map(Response::Lease)
             }
             Request::Mark { name, timeout_ms } => {
                 self.commands.mark(&name, timeout_ms).await.map(done)
@@ -251,7 +251,7 @@ impl Daemon {
                 timeout_ms,
             } => {
                 let lease = self.clients.begin_rewind(&volume, replaces, timeout_ms);
-                Ok(lease.await?.map_or(Response::NoLeases {}, Response::Lease))
+                lease.await.map(Response::Lease)
             }
             Request::ReleaseLease { export, timeout_ms }
             | Request::EndRewind { export, timeout_ms } => self

@@ -272,6 +272,7 @@ fn config() -> ReplicaConfig {
         requests_max: 16,
         drop_after_ms: 0,
         without_room: WithoutRoom::Wait,
+        level_min: 0,
     }
 }
 

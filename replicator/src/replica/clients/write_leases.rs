@@ -11,10 +11,8 @@ use crate::env::Env;
 use crate::io::{AdminError, AdminResult};
 use crate::journal::log::epoch_of;
 use crate::memory::Memory;
-use crate::meta::bookmark::BOOKMARK_LEVEL;
 use crate::meta::fences::FenceMarks;
 use crate::meta::write_leases::{LeaseState, WriteLease, WriteLeases};
-use crate::replica::common::configs::Configs;
 use crate::replica::common::local::volume_name;
 use crate::types::*;
 use crate::write_lease::*;
@@ -173,12 +171,6 @@ impl Leases {
         };
         if taking != Taking::ForRewind && self.is_rewinding(disk, volume) {
             return Err(TakeRefusal::Rewinding);
-        }
-        if taking == Taking::ForRewind && Configs::of(disk).level() < BOOKMARK_LEVEL {
-            return Err(TakeRefusal::RewindLevel);
-        }
-        if Configs::of(disk).level() < WRITE_LEASE_LEVEL {
-            return Err(TakeRefusal::Level);
         }
         if super::accessible_bytes(disk, volume) == 0 {
             return Err(TakeRefusal::NoVolume);
@@ -530,9 +522,8 @@ impl Leases {
         service: Service,
     ) -> [Option<LeaseView>; VOLUMES_MAX] {
         let (committed, history) = (committed_table(disk), disk.superblock().history);
-        let reports_records = matches!(service, Service::Primary(_))
-            && self.epoch_record.seq <= disk.committed()
-            && Configs::of(disk).level() >= KNOWN_RECORD_LEVEL;
+        let reports_records =
+            matches!(service, Service::Primary(_)) && self.epoch_record.seq <= disk.committed();
         let mut views = [None; VOLUMES_MAX];
         for ((volume, usage), view) in (0..).map(VolumeId).zip(&self.usage).zip(&mut views) {
             let lease = committed.get(volume);

@@ -60,7 +60,7 @@ pub(crate) enum Exports {
     AwaitVolumes {
         lacks_room: bool,
     },
-    /// The end of void write leases (W6) is not committed yet.
+    /// The end of void write leases (W6) is not committed yet, or the level is not raised yet (M9).
     AwaitRecords,
 }
 

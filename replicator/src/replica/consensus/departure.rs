@@ -15,9 +15,6 @@ use crate::wire::frame::Frame;
 
 /// The longest wait for the answer, which needs a few disk writes on the data nodes.
 const WAIT_NS_MAX: u64 = 3_000_000_000;
-/// The lowest feature level that is sent the request. Every node of that level either implements M7
-/// or refuses a [`Frame::Renew`] of the current incarnation at once.
-const LEVEL_MIN: u16 = 3;
 
 /// Whether commits may come to wait for this node, and a drop could prevent that (M6). A node that
 /// is no member asks too, because it may be about to return.
@@ -55,8 +52,7 @@ impl Departure {
         incarnation: Incarnation,
         operator: AdminId,
     ) {
-        let peer = peers.get(primary).filter(|p| p.level() >= LEVEL_MIN);
-        let conn = peer.and_then(|p| p.conn());
+        let conn = peers.conn_to(primary);
         if let Some(conn) = conn {
             let token = *self.token.insert(env.next_token());
             peers.send(env, conn, Frame::Renew { token, incarnation });

@@ -18,7 +18,7 @@ use crate::replica::common::peers::Peers;
 use crate::replica::common::role::RoleView;
 use crate::types::*;
 use crate::view::votes::WitnessAhead;
-use crate::wire::frame::{Presence, Report, Session, VOTE_NOTES_LEVEL, VoteNote};
+use crate::wire::frame::{Presence, Report, Session, VoteNote};
 
 /// The parts of the node that this mechanism uses.
 pub(crate) struct Context<'a, M: Memory> {
@@ -226,17 +226,11 @@ impl<M: Memory> Context<'_, M> {
             name, incarnation, ..
         } in config.nodes.iter().filter(is_data_node)
         {
-            match self.peers.with_incarnation(*incarnation) {
-                None => {
-                    return Err(AdminError::NoQuorum(format!(
-                        "{name} is not connected, and may have the newest writes: start repld \
+            if self.peers.with_incarnation(*incarnation).is_none() {
+                return Err(AdminError::NoQuorum(format!(
+                    "{name} is not connected, and may have the newest writes: start repld \
                          there, and try again"
-                    )));
-                }
-                Some(peer) if peer.level() < VOTE_NOTES_LEVEL => {
-                    return failed(format!("{name} runs an older version: upgrade it first"));
-                }
-                Some(_) => {}
+                )));
             }
         }
         let Some(ahead) = witness_ahead(env, self.disk, self.peers, self.role) else {

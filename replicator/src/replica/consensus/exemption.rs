@@ -17,7 +17,7 @@ use crate::replica::common::peer::{Exclusion, Peer};
 use crate::replica::common::peers::Peers;
 use crate::types::*;
 use crate::view::votes::LastHost;
-use crate::wire::frame::vote::{EXEMPTION_LEVEL, VoteNote};
+use crate::wire::frame::vote::VoteNote;
 
 /// While a membership change waits, the lease is renewed only when this share of it is left. So a
 /// voter's answer can overtake it, at any round trip that the manual allows.
@@ -110,7 +110,7 @@ impl Exemption {
 
     fn send_setting<M: Memory>(&self, env: &mut Env<M>, disk: &Disk<M>, peer: &mut Peer) {
         let has_witness = env.is_witness() || env.config().is_witness(peer.node());
-        if peer.level() >= EXEMPTION_LEVEL && !has_witness {
+        if !has_witness {
             voter::send_note(env, disk, peer, VoteNote::ContinueAlone(self.is_wanted));
         }
     }
@@ -148,7 +148,7 @@ impl Exemption {
                 && counts(env, disk, peer)
         };
         self.is_wanted
-            && Configs::of(disk).level() >= EXEMPTION_LEVEL
+            && Configs::of(disk).level() >= env.config().level_min
             && (!is_fenced(disk, env.me()) || planted!(ExemptDespiteFence))
             && !is_damaged(disk)
             && !peers.iter().any(forbids)

@@ -1,4 +1,4 @@
-//! Membership changes on the Primary (M1 to M8).
+//! Membership changes on the Primary (M1 to M9).
 //!
 //! A request names a goal, not a list of steps. Each turn compares the goals with the newest config
 //! and makes the one change that comes next. So no state has to survive a change of Primary.
@@ -47,6 +47,17 @@ pub(crate) struct Change {
     pub(crate) reason: String,
 }
 
+impl Change {
+    fn to_level(config: &ClusterConfig, level: u16) -> Self {
+        Self {
+            config: config.at_level(level),
+            reason: format!(
+                "the resource has feature level {level}; older versions are now refused"
+            ),
+        }
+    }
+}
+
 /// An operator's command about the membership.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Command {
@@ -55,7 +66,7 @@ pub(crate) enum Command {
     Return(NodeId),
     /// Admit a node with new disks in place of its former incarnation.
     Replace(NodeId),
-    /// Raise the resource to the highest feature level that all its nodes support.
+    /// Raise the resource to this version's feature level.
     RaiseLevel,
 }
 
@@ -350,7 +361,8 @@ impl Membership {
         }
         let requested = || self.requests.iter();
         planner
-            .remove_distrusted()
+            .raise_to_level_min()
+            .or_else(|| planner.remove_distrusted())
             .or_else(|| requested().find_map(|request| planner.change_for(request).ok()?))
             .or_else(|| self.readmit_returned(&planner))
             .or_else(|| planner.admit_caught_up())

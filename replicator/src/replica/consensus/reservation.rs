@@ -20,7 +20,6 @@ use crate::replica::consensus::voter;
 use crate::reservation::{RESERVATION_MS_MAX, ReservationView};
 use crate::types::*;
 use crate::wire::frame::{ReservationNote, ReservationStep};
-use crate::write_lease::WRITE_LEASE_LEVEL;
 
 /// The parts of the node that reservations use.
 pub(crate) struct Context<'a, M: Memory> {
@@ -38,10 +37,8 @@ impl<M: Memory> Context<'_, M> {
         self.peers.send(self.env, conn, frame);
     }
 
-    /// The connections to the peers that understand reservations.
     fn conns(&self) -> Vec<ConnId> {
-        let peers = self.peers.iter().filter(|p| p.level() >= WRITE_LEASE_LEVEL);
-        peers.filter_map(Peer::conn).collect()
+        self.peers.iter().filter_map(Peer::conn).collect()
     }
 }
 
@@ -168,9 +165,7 @@ impl Reservations {
     ) -> AdminResult {
         cx.role
             .require_primary(cx.env, cx.conditions, "reserve it")?;
-        let text = if Configs::of(cx.disk).level() < WRITE_LEASE_LEVEL {
-            "the resource has no reservations yet: update all nodes, then run replctl upgrade"
-        } else if !(1..=RESERVATION_MS_MAX).contains(&duration_ms) {
+        let text = if !(1..=RESERVATION_MS_MAX).contains(&duration_ms) {
             &format!("a reservation lasts from 1 to {RESERVATION_MS_MAX} ms")
         } else if self.request.is_some() {
             "another restart is in progress: wait until it ends"
@@ -278,9 +273,7 @@ impl Reservations {
 
     /// Reminds a holder of its reservation on a new connection, so that it repeats a lost release.
     pub(crate) fn on_connected<M: Memory>(&mut self, env: &Env<M>, conn: ConnId, peer: &Peer) {
-        if peer.level() >= WRITE_LEASE_LEVEL
-            && let Some(kept) = self.kept_for(env, peer.node())
-        {
+        if let Some(kept) = self.kept_for(env, peer.node()) {
             kept.reply_on = Some(conn);
         }
     }

@@ -14,7 +14,7 @@ use crate::replica::common::local::{is_blank, is_fenced};
 use crate::replica::common::peer::Peer;
 use crate::replica::common::peers::Peers;
 use crate::types::*;
-use crate::wire::frame::{Fence, Frame, Report, ReservationNote, VOTE_NOTES_LEVEL, VoteNote};
+use crate::wire::frame::{Fence, Frame, Report, ReservationNote, VoteNote};
 
 /// A frame that is sent once the superblock has its contents.
 #[derive(Clone, Copy, Debug)]
@@ -158,9 +158,7 @@ pub(crate) fn send_note<M: Memory>(
         vote: Some(note),
         ..durable_marks(disk)
     };
-    if peer.level() >= VOTE_NOTES_LEVEL {
-        peer.send_even_if_excluded(env, Frame::Fence(Box::new(fence)));
-    }
+    peer.send_even_if_excluded(env, Frame::Fence(Box::new(fence)));
 }
 
 fn durable_marks<M: Memory>(disk: &Disk<M>) -> Fence {

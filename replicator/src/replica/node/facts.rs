@@ -104,7 +104,13 @@ impl<M: Memory> Replica<M> {
         role.is_established()
             && !role.is_demoting()
             && !self.exports_wait()
-            && self.clients.leases().has_opened()
+            && self.has_opening_records()
+    }
+
+    /// Whether the log has the records that precede a term's first request (W6, M9).
+    pub(super) fn has_opening_records(&self) -> bool {
+        self.clients.leases().has_opened()
+            && Configs::of(&self.disk).level() >= self.env.config().level_min
     }
 
     /// This node's report for `node`. It asserts only facts that are durable (S2).

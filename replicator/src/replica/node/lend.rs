@@ -41,7 +41,7 @@ impl<M: Memory> Replica<M> {
             Exports::AwaitVolumes {
                 lacks_room: self.volume_changes.lacks_room(),
             }
-        } else if !self.clients.leases().has_opened() {
+        } else if !self.has_opening_records() {
             Exports::AwaitRecords
         } else {
             Exports::Ready

@@ -3,10 +3,9 @@
 use super::Replica;
 use crate::io::{AdminError, AdminResult};
 use crate::memory::Memory;
-use crate::meta::bookmark::{BOOKMARK_LEVEL, Bookmark};
+use crate::meta::bookmark::Bookmark;
 use crate::replica::clients::write_leases::Taking;
 use crate::replica::common::condition::Action;
-use crate::replica::common::configs::Configs;
 use crate::types::*;
 use crate::undo::driver::{UndoOp, UndoView};
 use crate::write_lease::{Claim, TakeRefusal};
@@ -71,10 +70,6 @@ impl<M: Memory> Replica<M> {
     fn check_bookmark(&self) -> AdminResult {
         self.role()
             .require_primary(&self.env, self.conditions(), "set the mark")?;
-        if Configs::of(&self.disk).level() < BOOKMARK_LEVEL {
-            let text = "the resource has no marks yet: update all nodes, then run replctl upgrade";
-            return Err(AdminError::Failed(text.into()));
-        }
         self.check_new_record()
     }
 

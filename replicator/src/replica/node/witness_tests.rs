@@ -55,6 +55,7 @@ fn open(meta: &mut Meta) -> Replica<Heap> {
         requests_max: 4,
         drop_after_ms: 0,
         without_room: crate::replica::WithoutRoom::Wait,
+        level_min: 0,
     };
     let recovered = recover_witness(meta, &config).unwrap();
     Replica::open(config, recovered, Heap, Time(5_000_000_000), [1; 32])

@@ -30,9 +30,6 @@ layout!(FrameHeader: 32 {
     omitted_bytes: 16,
 });
 
-/// The feature level from which a node accepts a batch without the zeroes of its header block.
-pub const SHORT_BATCH_LEVEL: u16 = 7;
-
 const BODY_BYTES_AT: As<usize, u16> = As(
     6,
     |bytes| u16::try_from(*bytes).expect("a body has at most 4096 bytes"),

@@ -5,11 +5,6 @@ use crate::layout::{Field, Place};
 use crate::meta::cautions::{Distrust, DistrustReason, WitnessTag};
 use crate::types::*;
 
-/// The first feature level that has these messages.
-pub(crate) const VOTE_NOTES_LEVEL: u16 = 4;
-/// The first feature level at which the only member can continue without votes (O1).
-pub const EXEMPTION_LEVEL: u16 = 6;
-
 /// A random number that a witness draws when it starts, and again at each new connection. So two
 /// copies of a witness differ, even if they were cloned with their memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

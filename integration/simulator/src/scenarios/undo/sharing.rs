@@ -11,7 +11,7 @@ fn filled(seed: u64, level: u16, times: UndoTimes) -> Cluster {
         ..with_undo(1, times)
     };
     let mut c = Cluster::new(seed, options);
-    c.nodes[B].level = level;
+    c.run_old_version(level);
     c.run_for(SECOND);
     c.must_promote(A);
     c.until_caught_up(A);
@@ -105,7 +105,7 @@ pub(super) fn an_upgrade_keeps_the_recent_points_beside_a_full_hourly_ring() {
     (0..20).for_each(|_| write_marked(&mut c, 0, 10));
     write_back(&mut c, 0, 10);
     let recent = newest(&mut c);
-    c.nodes[B].level = SHARING_LEVEL;
+    c.install_this_version();
     c.crash(B, KILL);
     c.restart_and_catch_up(A, B);
     assert_eq!(c.raise_level(A), Ok(()));

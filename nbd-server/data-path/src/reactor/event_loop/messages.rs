@@ -208,7 +208,7 @@ impl<C: Core> Server<C> {
                 None
             }
         };
-        let Some(key) = peer.and_then(|peer| self.peers.insert(peer.with_level(level))) else {
+        let Some(key) = peer.and_then(|peer| self.peers.insert(peer)) else {
             let name = self.engine.core.name_of(node);
             tracing::warn!("refused a connection to {name}: too many connections");
             self.report_peer_down(node);

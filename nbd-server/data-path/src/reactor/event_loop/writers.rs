@@ -5,9 +5,7 @@
 //! supersede a newer one, however late its socket arrives here.
 
 use replicator::types::RecordId;
-use replicator::write_lease::{
-    Claim, ClaimRefusal, TakeRefusal, WRITE_LEASE_LEVEL, WriterEvent, WriterId,
-};
+use replicator::write_lease::{Claim, ClaimRefusal, TakeRefusal, WriterEvent, WriterId};
 
 use super::*;
 use crate::channel::{AnswerSender, Opening, Taking};
@@ -122,8 +120,7 @@ impl<C: Core> Server<C> {
         let view = self.engine.core.view();
         let is_written = self.plain_writers(volume).next().is_some();
         let replica = self.engine.core.replica();
-        let replica = replica.filter(|_| view.level >= WRITE_LEASE_LEVEL);
-        let replica = replica.ok_or(TakeRefusal::Level)?;
+        let replica = replica.ok_or(TakeRefusal::NotServing)?;
         // The control thread's snapshot may be out of date.
         if self.stop.is_some() || !view.serving {
             return Err(TakeRefusal::NotServing);
@@ -180,7 +177,7 @@ impl<C: Core> Server<C> {
             Access::Reader(_) => return Err(TakeRefusal::Written),
             Access::Exempt | Access::Barred(_) => return Err(TakeRefusal::NoClient),
         }
-        let replica = self.engine.core.replica().ok_or(TakeRefusal::Level)?;
+        let replica = self.engine.core.replica().ok_or(TakeRefusal::NotServing)?;
         let id = self.commands.open(committed);
         let granted = replica.adopt_writer(self.engine.now, (id, deadline), volume, adopted);
         let (claim, writer) = granted.inspect_err(|_| self.commands.cancel(id))?;

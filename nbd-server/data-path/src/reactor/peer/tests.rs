@@ -85,12 +85,12 @@ fn pool() -> Pool {
     Pool::new(&sizes).unwrap()
 }
 
-/// Returns a connection to a peer of that level, and the peer's end of it.
-fn connect(level: u16, pool: &Pool) -> (Peer, UnixStream) {
+/// Returns a connection to a peer, and the peer's end of it.
+fn connect(pool: &Pool) -> (Peer, UnixStream) {
     let (far, near) = UnixStream::pair().unwrap();
     let link = Link::new(Stream::Unix(near), None, &[], pool).unwrap();
     let peer = Peer::new(link, ConnId(1), NodeId(1), pool).unwrap();
-    (peer.with_level(level), far)
+    (peer, far)
 }
 
 fn complete(engine: &mut Engine<RecordingCore>) -> Vec<Result<u32, Errno>> {
@@ -112,11 +112,11 @@ fn batch_of(used: usize, payload_blocks: usize) -> Vec<u8> {
     batch
 }
 
-/// Returns the bytes that a peer of that level gets for the batches.
-fn on_the_wire(level: u16, batches: &[Vec<u8>]) -> Vec<u8> {
+/// Returns the bytes that a peer gets for the batches.
+fn on_the_wire(batches: &[Vec<u8>]) -> Vec<u8> {
     let pool = pool();
     let mut engine = engine(&pool);
-    let (mut peer, mut far) = connect(level, &pool);
+    let (mut peer, mut far) = connect(&pool);
     for batch in batches {
         let blocks = u32::try_from(batch.len() / BLOCK_BYTES).unwrap();
         let mut buffer = pool.alloc_connection(blocks).unwrap();
@@ -136,13 +136,11 @@ fn on_the_wire(level: u16, batches: &[Vec<u8>]) -> Vec<u8> {
 }
 
 #[test]
-fn only_a_peer_with_the_level_gets_a_batch_without_its_zeroes() {
+fn a_batch_is_sent_without_its_zeroes() {
     let batch = [batch_of(164, 1)];
     let mut whole = vec![0; FRAME_BYTES_MAX];
     let frame_bytes = encode(&APPEND, 2, &mut whole);
-    whole.splice(frame_bytes.., batch[0].iter().copied());
-    assert_eq!(on_the_wire(SHORT_BATCH_LEVEL - 1, &batch), whole);
-    let short = on_the_wire(SHORT_BATCH_LEVEL, &batch);
+    let short = on_the_wire(&batch);
     assert_eq!(short.len(), frame_bytes + 192 + BLOCK_BYTES);
 }
 
@@ -150,7 +148,7 @@ fn only_a_peer_with_the_level_gets_a_batch_without_its_zeroes() {
 fn short_batches_arrive_whole_in_any_pieces() {
     let shapes = [(164, 1), (160, 0), (0, 1), (4033, 2), (4096, 0), (192, 17)];
     let batches = shapes.map(|(used, blocks)| batch_of(used, blocks));
-    let wire = on_the_wire(SHORT_BATCH_LEVEL, &batches);
+    let wire = on_the_wire(&batches);
     for piece_bytes in [31, 100, 5000] {
         let mut pool = pool();
         // The zeroes must not depend on the earlier contents of the memory.
@@ -158,7 +156,7 @@ fn short_batches_arrive_whole_in_any_pieces() {
         used.bytes_mut().fill(9);
         drop(used);
         let mut engine = engine(&pool);
-        let (mut peer, mut far) = connect(SHORT_BATCH_LEVEL, &pool);
+        let (mut peer, mut far) = connect(&pool);
         // This thread also submits the receives, so it must not wait for room in the socket.
         far.set_nonblocking(true).unwrap();
         let mut rest = wire.as_slice();

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::io::{Output, WriteData};
-use crate::meta::config::ConfigAt;
 use crate::meta::write_leases::LeaseState::{self, Active, Ended, Provisional};
 use crate::replica::common::resync_throttle::ResyncThrottle;
 use crate::replica::common::role::RoleView;
@@ -27,11 +26,8 @@ struct Node {
 }
 
 impl Node {
-    fn at_level(level: u16) -> Self {
-        let mut bench = Bench::new();
-        let ConfigAt { at, config } = first_config();
-        let config = config.at_level(level);
-        bench.rig.disk.adopt_config(ConfigAt { at, config });
+    fn new() -> Self {
+        let bench = Bench::new();
         Self {
             service: Service::Primary(bench.rig.env.now()),
             bench,
@@ -43,7 +39,7 @@ impl Node {
 
     /// A Primary with a committed lease of its own.
     fn attached() -> (Self, Claim) {
-        let mut node = Self::at_level(WRITE_LEASE_LEVEL);
+        let mut node = Self::new();
         let claim = node.take(false).unwrap();
         node.commit();
         (node, claim)
@@ -51,7 +47,7 @@ impl Node {
 
     /// A Primary with a committed lease of the node "b".
     fn attached_elsewhere() -> (Self, Claim) {
-        let mut node = Self::at_level(WRITE_LEASE_LEVEL);
+        let mut node = Self::new();
         let (env, disk) = (&mut node.bench.rig.env, &mut node.bench.rig.disk);
         let mut table = disk.log().write_leases().leases;
         let (history, mark) = (disk.superblock().history, disk.fences().of(node_on(B)));
@@ -169,13 +165,8 @@ impl Node {
 }
 
 #[test]
-fn a_lease_needs_its_feature_level() {
-    assert_eq!(Node::at_level(1).take(true), Err(TakeRefusal::Level));
-}
-
-#[test]
 fn a_lease_is_reported_and_served_only_once_it_is_committed() {
-    let mut node = Node::at_level(WRITE_LEASE_LEVEL);
+    let mut node = Node::new();
     let claim = node.take(false).unwrap();
     node.turn();
     assert_eq!(node.check(claim), Err(ClaimRefusal::Undecided));
@@ -186,7 +177,7 @@ fn a_lease_is_reported_and_served_only_once_it_is_committed() {
 
 #[test]
 fn a_lease_that_ends_before_its_grant_is_committed_is_not_yet_refused_for_good() {
-    let mut node = Node::at_level(WRITE_LEASE_LEVEL);
+    let mut node = Node::new();
     let claim = node.take(false).unwrap();
     node.turn();
     node.write(None, 1);
@@ -197,7 +188,7 @@ fn a_lease_that_ends_before_its_grant_is_committed_is_not_yet_refused_for_good()
 
 #[test]
 fn a_number_that_was_cut_and_granted_again_does_not_serve_its_first_claim() {
-    let mut node = Node::at_level(WRITE_LEASE_LEVEL);
+    let mut node = Node::new();
     let first = node.take(false).unwrap();
     node.turn();
     node.bench.rig.cut(Seq(0));
@@ -269,7 +260,7 @@ fn a_take_over_closes_the_former_owner_and_drops_its_parked_writes() {
 
 #[test]
 fn a_rewind_drops_the_parked_writes_of_plain_clients() {
-    let mut node = Node::at_level(crate::meta::bookmark::BOOKMARK_LEVEL);
+    let mut node = Node::new();
     node.is_held = true;
     node.write(None, 1);
     let service = node.service;
@@ -284,7 +275,7 @@ fn a_rewind_drops_the_parked_writes_of_plain_clients() {
 
 #[test]
 fn the_parked_writes_of_an_ended_plain_writer_neither_land_nor_end_the_new_lease() {
-    let mut node = Node::at_level(WRITE_LEASE_LEVEL);
+    let mut node = Node::new();
     node.is_held = true;
     node.write(None, 1);
     let claim = node.take(true).unwrap();
@@ -313,7 +304,7 @@ fn an_owner_is_expected_for_three_seconds_after_the_grant_its_connection_and_a_n
         node.pass(1);
         assert!(!is_expected(node, began_at));
     };
-    assert!(!is_expected(&Node::at_level(WRITE_LEASE_LEVEL), Time(0)));
+    assert!(!is_expected(&Node::new(), Time(0)));
     let (mut node, claim) = Node::attached();
     runs_out(&mut node, Time(0));
     let writer = node.open(claim);
@@ -440,7 +431,7 @@ impl Node {
 
     /// A Primary that has adopted a connection, whose plain write of block 1 waits.
     fn adopted() -> (Self, Claim, WriterId) {
-        let mut node = Self::at_level(WRITE_LEASE_LEVEL);
+        let mut node = Self::new();
         node.is_held = true;
         node.write(None, 1);
         let (claim, writer) = node.adopt(None).unwrap();

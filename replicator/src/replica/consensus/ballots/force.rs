@@ -19,7 +19,7 @@ use crate::replica::common::node_set::NodeSet;
 use crate::replica::common::peer::Peer;
 use crate::replica::common::text;
 use crate::types::*;
-use crate::wire::frame::{Report, VOTE_NOTES_LEVEL};
+use crate::wire::frame::Report;
 
 /// Checks whether this node may be promoted by force.
 pub(crate) fn check_force<M: Memory>(cx: &Context<'_, M>) -> AdminResult {
@@ -48,9 +48,7 @@ pub(crate) fn witnesses_to_tell<M: Memory>(cx: &Context<'_, M>) -> NodeSet {
         config.is_some_and(|c| c.config.is_voter(cx.own.incarnation))
     };
     let will_withhold = |peer: &&Peer| {
-        cx.env.config().is_witness(peer.node())
-            && peer.level() >= VOTE_NOTES_LEVEL
-            && peer.report().is_some_and(counts_this_node)
+        cx.env.config().is_witness(peer.node()) && peer.report().is_some_and(counts_this_node)
     };
     let witnesses = cx.peers.iter().filter(will_withhold);
     witnesses.map(Peer::node).collect()

@@ -501,7 +501,8 @@ fn first_config<M: Memory>(cx: &Context<'_, M>, grants: &[NodeReport]) -> Cluste
             .peers
             .iter()
             .map(Peer::level)
-            .fold(FEATURE_LEVEL, u16::min),
+            .fold(FEATURE_LEVEL, u16::min)
+            .max(env.config().level_min),
         nodes,
     }
 }

@@ -5,7 +5,6 @@ use crate::meta::cautions::DistrustReason;
 use crate::replica::common::append::Control;
 use crate::replica::testing::*;
 use crate::wire::frame::Frame;
-use crate::wire::numbers::Numbers;
 
 const MS: u64 = 1_000_000;
 
@@ -18,12 +17,9 @@ struct Node {
 
 impl Node {
     /// Returns a node with the setting, whose voters have just granted a lease of 1000 ms.
-    fn new(config: &str, level: u16) -> Self {
-        let mut bench = Bench::with_config(config_of(config).at_level(level));
+    fn new(config: &str) -> Self {
+        let mut bench = Bench::with_config(config_of(config));
         bench.adjust(|config| config.witnesses.push(node_on(C)));
-        for peer in bench.peers.iter_mut() {
-            peer.on_hello(level, Numbers::default());
-        }
         let mut node = Self {
             supported_until: bench.rig.env.now().after(1000 * MS),
             exemption: Exemption::default(),
@@ -34,7 +30,7 @@ impl Node {
     }
 
     fn exempt() -> Self {
-        let mut node = Self::new("Abc", EXEMPTION_LEVEL);
+        let mut node = Self::new("Abc");
         assert_eq!(node.heartbeat_after(0), 1000);
         node
     }
@@ -103,17 +99,16 @@ impl Node {
 }
 
 #[test]
-fn the_exemption_begins_only_for_the_only_member_with_the_level_and_a_valid_lease() {
-    for (config, level, pause_ms, begins) in [
-        ("Abc", EXEMPTION_LEVEL, 999, true),
-        ("Abc", EXEMPTION_LEVEL, 1000, false),
-        ("Abc", EXEMPTION_LEVEL - 1, 0, false),
-        ("ABc", EXEMPTION_LEVEL, 0, false),
-        ("aBc", EXEMPTION_LEVEL, 0, false),
+fn the_exemption_begins_only_for_the_only_member_with_a_valid_lease() {
+    for (config, pause_ms, begins) in [
+        ("Abc", 999, true),
+        ("Abc", 1000, false),
+        ("ABc", 0, false),
+        ("aBc", 0, false),
     ] {
-        let mut node = Node::new(config, level);
+        let mut node = Node::new(config);
         node.heartbeat_after(pause_ms);
-        assert_eq!(node.is_exempt(), begins, "{config} {level} {pause_ms}");
+        assert_eq!(node.is_exempt(), begins, "{config}  {pause_ms}");
         assert_eq!(node.heartbeat_after(5000) > 0, begins);
     }
 }
@@ -122,7 +117,7 @@ fn the_exemption_begins_only_for_the_only_member_with_the_level_and_a_valid_leas
 fn the_own_lease_runs_out_after_a_change_a_fence_a_rollback_a_promise_or_a_lost_setting() {
     let events: [fn(&mut Node); 6] = [
         |node| {
-            let next = config_of("Ac").at_level(EXEMPTION_LEVEL);
+            let next = config_of("Ac").at_level(0);
             node.bench
                 .append_control(Epoch(1), Control::Membership(&next));
         },
@@ -163,7 +158,7 @@ fn the_own_lease_ends_at_once_if_a_voter_shows_that_another_node_may_serve() {
     ] {
         // The voters' lease is still valid after the short pause, and over after the long one.
         for pause_ms in [100, 5000] {
-            let mut node = Node::new(config, EXEMPTION_LEVEL);
+            let mut node = Node::new(config);
             node.heartbeat_after(0);
             node.heartbeat_after(pause_ms);
             node.exclude_b(why);
@@ -227,14 +222,9 @@ fn the_setting_is_sent_on_each_change_and_connection_and_a_node_without_it_only_
 }
 
 #[test]
-fn no_setting_is_sent_by_a_witness_or_to_an_older_or_excluded_node() {
-    let obstacles: [fn(&mut Node); 3] = [
+fn no_setting_is_sent_by_a_witness_or_to_an_excluded_node() {
+    let obstacles: [fn(&mut Node); 2] = [
         |node| node.bench.adjust(|config| config.witnesses.push(config.me)),
-        |node| {
-            node.bench
-                .peer(B)
-                .on_hello(EXEMPTION_LEVEL - 1, Numbers::default())
-        },
         |node| node.exclude_b(Exclusion::Resource),
     ];
     for obstacle in obstacles {

@@ -20,8 +20,8 @@ use crate::replica::consensus::confirmation::Confirmation;
 use crate::replica::consensus::distrust;
 use crate::types::*;
 
-/// Whether the config is settled, and all its nodes count and keep up. No node is then to be
-/// admitted or dropped. This test is cheap enough for every turn.
+/// Whether the config is settled and has its level, and all its nodes count and keep up. It then
+/// needs no change. This test is cheap enough for every turn.
 pub(super) fn is_complete<M: Memory>(
     env: &Env<M>,
     configs: Configs<'_>,
@@ -36,7 +36,9 @@ pub(super) fn is_complete<M: Memory>(
         Some(peer) => !peer.is_stopping() && until.since(peer.advanced_at()) < after_ns,
     };
     let settled = configs.settled();
-    settled.is_some_and(|c| c.config.nodes.iter().all(is_well))
+    settled.is_some_and(|c| {
+        c.config.level >= env.config().level_min && c.config.nodes.iter().all(is_well)
+    })
 }
 
 /// A read-only view of the cluster, from which changes are computed.
@@ -126,6 +128,12 @@ impl<'a, M: Memory> Planner<'a, M> {
         self.can_commit_under(config)
             && most_voters(base, can_vote)
             && most_voters(config, can_vote)
+    }
+
+    /// Raises a resource that an older version has stored (M9).
+    pub(super) fn raise_to_level_min(&self) -> Option<Change> {
+        let (config, level) = (&self.configs.settled()?.config, self.env.config().level_min);
+        (config.level < level).then(|| Change::to_level(config, level))
     }
 
     /// Reverts a change that cannot be committed, if the config before it can (M5).

@@ -106,14 +106,8 @@ impl<M: Memory> Planner<'_, M> {
     pub(super) fn goal_of_upgrade(&self) -> Result<Goal, AdminError> {
         self.role
             .require_primary(self.env, self.conditions, "run upgrade")?;
-        let mut lower = (self.configs.level() + 1..FEATURE_LEVEL).rev();
-        match self.check_levels(FEATURE_LEVEL) {
-            Ok(()) => Ok(Goal::Level(FEATURE_LEVEL)),
-            Err(error) => lower
-                .find(|level| self.check_levels(*level).is_ok())
-                .map(Goal::Level)
-                .ok_or(error),
-        }
+        self.check_levels(FEATURE_LEVEL)?;
+        Ok(Goal::Level(FEATURE_LEVEL))
     }
 
     /// Checks that every listed node is connected and supports `level`.
@@ -231,12 +225,7 @@ impl<M: Memory> Planner<'_, M> {
         let (standing, reason) = match (goal, entry.filter(|e| e.is_fed())) {
             (Goal::Level(level), _) => {
                 let is_ready = config.level < level && self.check_levels(level).is_ok();
-                return Ok(is_ready.then(|| Change {
-                    config: config.at_level(level),
-                    reason: format!(
-                        "the resource has feature level {level}; older versions are now refused"
-                    ),
-                }));
+                return Ok(is_ready.then(|| Change::to_level(config, level)));
             }
             (Goal::Out, None) => return Ok(None),
             (Goal::Out, Some(e)) => (

@@ -1,10 +1,8 @@
 //! Reservations on the node "a", as holder and as voter.
 
 use super::*;
-use crate::meta::config::ConfigAt;
 use crate::replica::testing::*;
 use crate::wire::frame::{Frame, ReservationStep::*};
-use crate::wire::numbers::Numbers;
 
 const DURATION_MS: u32 = 30_000;
 /// The duration and the lease as a voter counts them.
@@ -23,14 +21,8 @@ fn note(step: ReservationStep, epoch: u64, serial: u64) -> ReservationNote {
 
 impl Node {
     /// A Primary of epoch 2.
-    fn at_level(level: u16) -> Self {
+    fn new() -> Self {
         let mut bench = Bench::new();
-        let ConfigAt { at, config } = first_config();
-        let config = config.at_level(level);
-        bench.rig.disk.adopt_config(ConfigAt { at, config });
-        for peer in bench.peers.iter_mut() {
-            peer.on_hello(level, Numbers::default());
-        }
         if let RoleView::Leader(term) = &mut bench.role {
             term.epoch = Epoch(2);
         }
@@ -38,10 +30,6 @@ impl Node {
             reservations: Reservations::recover(&bench.rig.env, &bench.rig.disk),
             bench,
         }
-    }
-
-    fn new() -> Self {
-        Self::at_level(WRITE_LEASE_LEVEL)
     }
 
     /// A voter that has received a request of "b".
@@ -98,8 +86,7 @@ impl Node {
 }
 
 #[test]
-fn a_reservation_needs_its_feature_level_and_a_bounded_duration() {
-    assert!(Node::at_level(1).request(KEPT_NS).is_err());
+fn a_reservation_needs_a_bounded_duration() {
     for duration_ms in [0, RESERVATION_MS_MAX + 1] {
         let request = |r: &mut Reservations, cx: &mut Context<'_, Heap>| {
             r.request(cx, AdminId(1), duration_ms, Time(u64::MAX))
