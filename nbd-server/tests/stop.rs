@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use data_path::channel::{self, Command, ToControl, ToData};
+use data_path::channel::{self, ToControl, ToData};
 use nbd_server::control::serve;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -38,10 +38,7 @@ fn sigterm_stops_the_data_thread_and_removes_the_sockets() {
         _ => None,
     });
     assert!(
-        matches!(
-            command,
-            Some(Command::Core(replicator::io::AdminCommand::Drain))
-        ),
+        matches!(command, Some(replicator::io::AdminCommand::ShutDown)),
         "{command:?}"
     );
     let ended = ToControl::Ended { failed: None };

@@ -1,5 +1,5 @@
-//! The inputs and outputs of a [`Replica`](crate::Replica): the interface between the core and its
-//! driver.
+//! The requests, commands and outputs of a [`Replica`](crate::Replica). With its
+//! [events](crate::event), they are the interface between the core and its driver.
 
 pub(crate) mod disk;
 
@@ -7,12 +7,13 @@ pub use self::disk::{BlockRead, DiskError, VolumeTrouble};
 
 use arrayvec::ArrayVec;
 
-use crate::config::ReplicaConfig;
+use crate::meta::bookmark::Bookmark;
 use crate::meta::config::Name;
 use crate::meta::volumes::Volumes;
 use crate::types::*;
+use crate::undo::driver::UndoOp;
 use crate::wire::frame::Frame;
-use crate::wire::numbers::Numbers;
+use crate::write_lease::{Claim, WriterEvent};
 
 /// The most buffers in one vectored disk write.
 pub const PARTS_MAX: usize = 16;
@@ -89,82 +90,6 @@ pub enum ClientOp<'a, B> {
     Flush,
 }
 
-/// An event that the driver passes to a replica.
-#[derive(Debug)]
-pub enum Input<'a, B> {
-    /// A client request. Allowed only while [`Replica::capacity`](crate::Replica::capacity) reports
-    /// room for it.
-    Client {
-        /// The id that the reply will carry.
-        req: ReqId,
-        /// The requested operation.
-        op: ClientOp<'a, B>,
-    },
-    /// A connection to a peer is established: both sides have exchanged and checked their hellos.
-    PeerUp {
-        /// The new connection.
-        conn: ConnId,
-        /// The node at the other end.
-        peer: NodeId,
-    },
-    /// The contents of a peer's hello. Passed before the peer's [`Input::PeerUp`].
-    PeerKnows {
-        /// The peer that sent the hello.
-        peer: NodeId,
-        /// The peer's [`FEATURE_LEVEL`](crate::wire::hello::FEATURE_LEVEL).
-        level: u16,
-        /// The translation from the peer's node numbers to this node's.
-        numbers: Numbers,
-    },
-    /// The operator changed the config.
-    ///
-    /// Node numbers are stable for the lifetime of the process: removed nodes stay in the list, and
-    /// new nodes are appended. `me` and `requests_max` do not change.
-    Config {
-        /// The new config.
-        config: Box<ReplicaConfig>,
-        /// The nodes that were removed from the config.
-        gone: Vec<NodeId>,
-    },
-    /// A connection was closed. Also reported when the core requested it with [`Output::Drop`].
-    PeerDown {
-        /// The closed connection.
-        conn: ConnId,
-    },
-    /// A frame arrived. The driver has decoded it and verified its checksum.
-    Frame {
-        /// The connection that delivered the frame.
-        conn: ConnId,
-        /// The decoded frame.
-        frame: Frame,
-        /// The batch that follows the frame, if any, in a [`Purpose::Peer`](crate::memory::Purpose)
-        /// buffer. The driver has not verified it.
-        batch: Option<B>,
-    },
-    /// A batch from [`Output::Send`] has been sent. Batches are reported in the order of sending.
-    BatchSent {
-        /// The connection that carried the batch.
-        conn: ConnId,
-    },
-    /// A disk operation completed. After a read, the buffer holds the data. A partial transfer is
-    /// an error.
-    DiskDone {
-        /// The ticket from [`Output::Disk`].
-        ticket: Ticket,
-        /// The outcome of the operation.
-        result: Result<(), DiskError>,
-    },
-    /// `true`: a disk operation is overdue. `false`: all overdue operations have completed.
-    DisksHang(bool),
-    /// An operator's command.
-    Admin {
-        /// The id that the reply will carry.
-        id: AdminId,
-        /// The command to run.
-        command: AdminCommand,
-    },
-}
-
 /// An operator's command to a replica. Status is not a command: see [`View`](crate::view::View).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AdminCommand {
@@ -189,6 +114,8 @@ pub enum AdminCommand {
     /// Demotes this node. The driver has checked that no client is attached, or that the demotion
     /// is forced.
     Demote,
+    /// [`Self::Demote`], which the driver passes on although clients are attached.
+    ForcedDemote,
     /// Resumes replication with a peer.
     Connect {
         /// The peer to connect.
@@ -328,6 +255,52 @@ pub enum AdminCommand {
     /// makes the floors durable. Completes when a stop would lose nothing and the stores equal the
     /// images. Fails if the stores have no space for the rest of a resync.
     Drain,
+    /// Like [`Self::Drain`], for a node that may stay away. If the Primary needs this node for every
+    /// commit, the node first asks to be dropped, so that no write waits for it (M7).
+    ShutDown,
+    /// Ends a write lease. Succeeds once the end is committed, also if the lease was over already.
+    ReleaseLease {
+        /// The claim of the lease.
+        claim: Claim,
+        /// When to stop waiting.
+        deadline: Time,
+    },
+    /// Asks the voters to promote no other node than this Primary (R1). Succeeds once a majority has
+    /// the reservation durably. After a failure it is released, unless an earlier one still lasts.
+    Reserve {
+        /// The length of the reservation.
+        duration_ms: u32,
+        /// When to give up.
+        deadline: Time,
+    },
+    /// Lets this witness vote in its history again, although a node was promoted by force (D6).
+    RestoreVote,
+    /// Continues with the data nodes' logs, although a witness remembers newer records (X3).
+    OverruleWitness,
+    /// Repairs a block that another process has found bad. Succeeds once that process can try again.
+    RepairBlock {
+        /// The block's volume.
+        volume: VolumeId,
+        /// The block's number.
+        block: u64,
+    },
+    /// Overwrites a block with zeroes, if no reachable node can read it (C5). Succeeds once that is
+    /// committed, or once the block turns out not to be lost.
+    ZeroLostBlock {
+        /// The block's volume.
+        volume: VolumeId,
+        /// The block's number.
+        block: u64,
+        /// When to stop waiting.
+        deadline: Time,
+    },
+    /// Appends a bookmark record (U9). Succeeds once the record is committed.
+    Bookmark {
+        /// The name for the point.
+        name: Bookmark,
+        /// When to stop waiting.
+        deadline: Time,
+    },
 }
 
 /// The result of an operator's command.
@@ -581,11 +554,21 @@ impl DropReason {
 pub enum Output<B> {
     /// Starts a disk operation. Operations may run and complete in any order.
     Disk {
-        /// The id to report in [`Input::DiskDone`].
+        /// The id to report in [`Event::DiskDone`](crate::event::Event::DiskDone).
         ticket: Ticket,
         /// The operation to perform.
         op: DiskOp<B>,
     },
+    /// Starts an operation on the undo file, which completes like a disk operation.
+    Undo {
+        /// The id to report in [`Event::DiskDone`](crate::event::Event::DiskDone).
+        ticket: Ticket,
+        /// The operation to perform.
+        op: UndoOp<B>,
+    },
+    /// An order about a connection with a claim. A closed writer's reads and admitted writes still
+    /// get replies, which the driver discards.
+    Writer(WriterEvent),
     /// Sends a frame, followed by its batch if it has one. A connection's frames are sent in output
     /// order.
     Send {
@@ -596,7 +579,7 @@ pub enum Output<B> {
         /// The bytes that follow the frame.
         batch: Option<B>,
     },
-    /// Closes a connection to a peer. The driver must still report [`Input::PeerDown`].
+    /// Closes a connection to a peer. The driver must still report [`Event::PeerDown`](crate::event::Event::PeerDown).
     Drop {
         /// The connection to close.
         conn: ConnId,
@@ -619,7 +602,7 @@ pub enum Output<B> {
         /// The outcome of the request.
         result: Result<Answer<B>, ClientError>,
     },
-    /// Closes every client connection. Pending requests get no reply. Nor do requests that the
+    /// Closes every client connection, writers too. Pending requests get no reply. Nor do requests that the
     /// driver submits between the triggering event and its handling of this output.
     DropClients,
     /// Replies to an operator.

@@ -6,7 +6,8 @@
 
 use data_path::reactor::pool::Pool;
 use data_path::reactor::sizes;
-use replicator::io::{AdminCommand, ClientOp, DiskError, Input, Output, WriteData};
+use replicator::event::Event;
+use replicator::io::{AdminCommand, ClientOp, DiskError, Output, WriteData};
 use replicator::meta::config::Name;
 use replicator::meta::label::{FormatParams, format_node};
 use replicator::meta::superblock::VolumeRecord;
@@ -87,7 +88,7 @@ impl SingleNode {
         let deadline = now.after(60_000_000_000);
         node.core.on_event(
             now,
-            Input::Admin {
+            Event::Admin {
                 id: AdminId(1),
                 command: AdminCommand::Promote { deadline },
             },
@@ -117,7 +118,14 @@ impl SingleNode {
                 data: WriteData::Borrowed(&self.payload),
             };
             let req = ReqId(u64::from(n));
-            self.core.on_event(self.now, Input::Client { req, op });
+            self.core.on_event(
+                self.now,
+                Event::Client {
+                    writer: None,
+                    req,
+                    op,
+                },
+            );
         }
         let mut answered = 0;
         while answered < writes {
@@ -137,7 +145,7 @@ impl SingleNode {
                     drop(op);
                     let result = Ok(());
                     self.core
-                        .on_event(self.now, Input::DiskDone { ticket, result });
+                        .on_event(self.now, Event::DiskDone { ticket, result });
                 }
                 Output::Reply { result, .. } => {
                     result.expect("nothing fails here");

@@ -50,7 +50,8 @@ fn data_directories_of_released_versions_open_without_loss() {
         }
         scene.await_caught_up(0, 1);
         scene.await_caught_up(2, 1);
-        let level = crate::write_leases::await_report(&mut scene, 1, "a status", |_| true).feature_level;
+        let level =
+            crate::write_leases::await_report(&mut scene, 1, "a status", |_| true).feature_level;
         assert_eq!(level, Some(replicator::wire::hello::FEATURE_LEVEL));
         crate::rewind::expect(&scene, 1, "mark old", 1, "no node has an undo file");
         opened += 1;

@@ -12,9 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use data_path::channel::{
-    self, Admission, Command, DataHandle, Snapshot, Stream, ToControl, ToData,
-};
+use data_path::channel::{self, Admission, DataHandle, Snapshot, Stream, ToControl, ToData};
 use data_path::nbd::Terms;
 use data_path::reactor::backing_files::BackingFiles;
 use data_path::reactor::engine;
@@ -283,7 +281,7 @@ impl Cluster {
     pub(crate) fn demote(&self, node: usize) {
         let answer = self.nodes[node]
             .handle
-            .command(Command::ForcedDemote)
+            .command(AdminCommand::ForcedDemote)
             .blocking_recv();
         let result = answer.expect("every command is answered");
         result.unwrap_or_else(|error| panic!("demotion of {node}: {}", error.message));
@@ -343,7 +341,7 @@ impl Cluster {
     pub(crate) fn stop(self, primary: usize) {
         let others = (0..NODES).filter(|node| *node != primary);
         for node in std::iter::once(primary).chain(others) {
-            let result = self.nodes[node].command(AdminCommand::Drain);
+            let result = self.nodes[node].command(AdminCommand::ShutDown);
             result.unwrap_or_else(|error| panic!("stop of {node}: {}", error.message));
         }
         for node in self.nodes {

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use data_path::reactor::record::io_trace::Part;
 use integration::Rng;
 use replicator::Replica;
-use replicator::io::{DiskOp, Input, Output, Parts, SideFile};
+use replicator::event::Event;
+use replicator::io::{DiskOp, Output, Parts, SideFile};
 use replicator::memory::{Buffer, Memory, Purpose};
 use replicator::types::*;
 
@@ -67,7 +68,7 @@ pub(crate) fn boot_and_run(node: usize, walk: &Walk, rng: &mut Rng) -> Result<(W
         }
         drop(op);
         let result = Ok(());
-        core.on_event(now, Input::DiskDone { ticket, result });
+        core.on_event(now, Event::DiskDone { ticket, result });
     }
     Ok((walk, begun))
 }

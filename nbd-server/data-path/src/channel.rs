@@ -19,6 +19,7 @@ use std::sync::mpsc::{Receiver, Sender};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use nix::sys::eventfd::{EfdFlags, EventFd};
+use replicator::io::AdminCommand;
 use tokio::sync::{mpsc, oneshot};
 
 pub use self::admission::{Admission, Opening};
@@ -26,7 +27,7 @@ pub use self::client_id::{ClientId, PlainClients, ProcessId, Program, Source};
 pub use self::damage::DamageFlags;
 pub use self::error::{AdminError, ExitCode, UnknownExitCode};
 pub use self::messages::{
-    AnswerReceiver, AnswerSender, Command, Stream, Taking, ToControl, ToData, UndoParams,
+    AnswerReceiver, AnswerSender, Stream, Taking, ToControl, ToData, UndoParams,
 };
 use self::meters::Meters;
 pub use self::snapshot::{IoEngine, Queues, Snapshot, Trouble, Usage};
@@ -54,8 +55,8 @@ impl DataHandle {
     }
 
     /// Sends a command.
-    pub fn command(&self, command: impl Into<Command>) -> AnswerReceiver {
-        let (command, (answer, receiver)) = (command.into(), oneshot::channel());
+    pub fn command(&self, command: AdminCommand) -> AnswerReceiver {
+        let (answer, receiver) = oneshot::channel();
         // If the data thread has ended, `answer` is dropped, and `receiver` reports that.
         self.send(ToData::Command { command, answer });
         receiver

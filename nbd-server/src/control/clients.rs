@@ -13,7 +13,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use data_path::channel::{Admission, ClientId, Command, Stream, ToData};
+use data_path::channel::{Admission, ClientId, Stream, ToData};
 use data_path::nbd::{
     Export, ExportIndex, ExportTable, ExportTableError, Limits, NegotiationEvent, Session, Terms,
 };
@@ -97,7 +97,7 @@ impl Clients {
     /// Disconnects all clients, for self-fencing.
     pub(super) fn disconnect_all(&self) {
         self.self_fence_claims();
-        drop(self.cx.data.command(Command::DropClients));
+        self.cx.data.send(ToData::DropClients);
     }
 
     /// Starts the negotiation with a new client.

@@ -9,7 +9,6 @@ mod resolve;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use data_path::channel::Command;
 use repl_cluster::admin::votes::{DECISION_TIMEOUT, Decision};
 use repl_cluster::admin::{AdminError, ExitCode};
 use repl_cluster::host::threads::spawn;
@@ -55,7 +54,7 @@ impl Commands {
     ) -> Result<Option<String>, AdminError> {
         match command {
             AdminCommand::Promote { deadline } => self.promote(deadline).await?,
-            AdminCommand::Demote if force => self.demote(Command::ForcedDemote).await?,
+            AdminCommand::Demote if force => self.demote(AdminCommand::ForcedDemote).await?,
             AdminCommand::Demote
             | AdminCommand::Resize { .. }
             | AdminCommand::RemoveVolume { .. } => self.execute_after_detach(command).await?,
@@ -77,8 +76,8 @@ impl Commands {
     /// Passes an operator's decision about a witness's vote to the core.
     pub(super) async fn decide(&self, decision: Decision) -> Result<(), AdminError> {
         let command = match decision {
-            Decision::RestoreVote => Command::RestoreVote,
-            Decision::OverruleWitness => Command::OverruleWitness,
+            Decision::RestoreVote => AdminCommand::RestoreVote,
+            Decision::OverruleWitness => AdminCommand::OverruleWitness,
         };
         self.cx.run(command, DECISION_TIMEOUT).await
     }
@@ -88,7 +87,7 @@ impl Commands {
         let invalid = |why: BadBookmark| AdminError::new(ExitCode::Usage, why.to_string());
         let (name, deadline) = (name.parse().map_err(invalid)?, deadline_in(timeout_ms));
         self.cx.refuse_if_stopping()?;
-        let command = Command::Bookmark { name, deadline };
+        let command = AdminCommand::Bookmark { name, deadline };
         let timeout = time_until(deadline) + ANSWER_TIMEOUT;
         self.cx.run(command, timeout).await
     }
@@ -101,7 +100,7 @@ impl Commands {
         timeout_ms: u64,
     ) -> Result<(), AdminError> {
         let volume = self.served_volume(name)?;
-        let command = Command::RepairBlock { volume, block };
+        let command = AdminCommand::RepairBlock { volume, block };
         self.cx
             .run(command, time_until(deadline_in(timeout_ms)))
             .await
@@ -116,7 +115,7 @@ impl Commands {
     ) -> Result<(), AdminError> {
         self.cx.refuse_if_stopping()?;
         let (volume, deadline) = (self.served_volume(name)?, deadline_in(timeout_ms));
-        let command = Command::ZeroLostBlock {
+        let command = AdminCommand::ZeroLostBlock {
             volume,
             block,
             deadline,
@@ -134,7 +133,7 @@ impl Commands {
         })
     }
 
-    async fn demote(&self, command: Command) -> Result<(), AdminError> {
+    async fn demote(&self, command: AdminCommand) -> Result<(), AdminError> {
         self.cx.refuse_if_stopping()?;
         self.cx.run(command, DEMOTE_TIMEOUT).await
     }

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use data_path::channel::{Command, ControlEnd, DataHandle, Stream, ToControl};
+use data_path::channel::{ControlEnd, DataHandle, Stream, ToControl};
 use data_path::nbd::ExportTableError;
 use data_path::reactor::exec::FatalSignals;
 use nix::sys::signal::{SigSet, Signal};
@@ -352,9 +352,9 @@ impl Daemon {
         }
         // The data thread reports its end with a message, so the answer is not needed.
         drop(if restarts {
-            self.cx.data.command(Command::DrainForRestart)
-        } else {
             self.cx.data.command(AdminCommand::Drain)
+        } else {
+            self.cx.data.command(AdminCommand::ShutDown)
         });
         let stopped = async {
             loop {

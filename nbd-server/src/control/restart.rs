@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use data_path::channel::{Command, Snapshot, ToData};
+use data_path::channel::{Snapshot, ToData};
 use data_path::reactor::exec::FatalSignals;
 use repl_cluster::admin::{AdminError, ExitCode, RestartStatus};
 use repl_cluster::config::{Config, OnNoQuorum};
@@ -19,6 +19,7 @@ use repl_cluster::node::attached::devices_without_holder;
 use repl_cluster::restart::{
     self, Handover, Process, RESERVATION_MS_MAX, Readiness, Restart, Restarted, Standby,
 };
+use replicator::io::AdminCommand;
 use replicator::reservation::ReservationView;
 use replicator::types::Time;
 use replicator::view::{Role, Suspended};
@@ -297,7 +298,7 @@ impl Restarts {
     async fn reserve(&self, duration_ms: u32) -> Result<Time, AdminError> {
         let timeout_ms = RESERVE_TIMEOUT_MS + u64::from(self.cx.config().policy.lease_ms / 2);
         let deadline = deadline_in(timeout_ms);
-        let command = Command::Reserve {
+        let command = AdminCommand::Reserve {
             duration_ms,
             deadline,
         };

@@ -6,13 +6,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use data_path::channel::{self, Command, DataEnd, Snapshot, ToData};
+use data_path::channel::{self, DataEnd, Snapshot, ToData};
 use repl_cluster::admin::{AdminError, Code, EventKind};
 use repl_cluster::config::Config;
 use repl_cluster::host::clock::now as boottime;
 use repl_cluster::node::history::{self, Writer};
 use repl_cluster::tls::identity::Identity;
 use repl_cluster::tls::secret::Secret;
+use replicator::io::AdminCommand;
 use replicator::types::NodeId;
 use replicator::view::{ConnectionState, Membership, PeerView, Role};
 
@@ -138,7 +139,7 @@ impl Bench {
     /// waits.
     pub(super) fn run_with<T>(
         &self,
-        mut core: impl FnMut(Command) -> Result<(), AdminError>,
+        mut core: impl FnMut(AdminCommand) -> Result<(), AdminError>,
         work: impl Future<Output = T>,
     ) -> T {
         let answer_commands = async {

@@ -22,9 +22,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use data_path::channel::meters::Meters;
-use data_path::channel::{
-    self, Admission, AnswerSender, Command, Snapshot, Stream, ToControl, ToData,
-};
+use data_path::channel::{self, Admission, AnswerSender, Snapshot, Stream, ToControl, ToData};
 use data_path::nbd::Terms;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::{
@@ -144,10 +142,7 @@ impl Daemon {
 
     fn next_command(&self) -> (AdminCommand, AnswerSender) {
         match self.take(true) {
-            ToData::Command {
-                command: Command::Core(command),
-                answer,
-            } => (command, answer),
+            ToData::Command { command, answer } => (command, answer),
             other => panic!("{other:?}"),
         }
     }

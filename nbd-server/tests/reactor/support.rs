@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use data_path::channel::{
-    self, Admission, Command, ControlEnd, DataHandle, Snapshot, Stream, ToControl, ToData,
+    self, Admission, ControlEnd, DataHandle, Snapshot, Stream, ToControl, ToData,
 };
 use data_path::nbd::Terms;
 use data_path::reactor::Ground;
@@ -24,6 +24,7 @@ use nbd_server::control::serve;
 use repl_cluster::admin::AdminError;
 use repl_cluster::config::Config;
 use repl_cluster::node::listen::Listeners;
+use replicator::event::Event;
 use replicator::io::*;
 use replicator::memory::{Buffer, Memory, Purpose};
 use replicator::meta::config::Name;
@@ -192,10 +193,10 @@ impl Core for FakeCore {
         &self.volumes
     }
 
-    fn handle(&mut self, _now: Time, input: Input<'_, PoolBuffer>) {
+    fn handle(&mut self, _now: Time, input: Event<'_, PoolBuffer>) {
         match input {
-            Input::Client { req, op } => self.client(req, op),
-            Input::DiskDone { ticket, result } => {
+            Event::Client { req, op, .. } => self.client(req, op),
+            Event::DiskDone { ticket, result } => {
                 let at = self.journaling.iter().position(|(t, _)| *t == ticket);
                 let (_, req) = self
                     .journaling
@@ -205,19 +206,18 @@ impl Core for FakeCore {
                 self.replies.push((req, answer));
             }
             // The reactor itself generates pings while a large batch arrives, so do not echo them.
-            Input::Frame {
+            Event::Frame {
                 frame: Frame::Ping, ..
             } => {}
-            Input::Frame { conn, frame, batch } => {
+            Event::Frame { conn, frame, batch } => {
                 self.outputs.push_back(Output::Send { conn, frame, batch });
             }
-            Input::PeerKnows { .. } | Input::Config { .. } => {}
-            Input::BatchSent { .. } => self.view.committed.0 += 1,
-            Input::PeerUp { .. } => self.view.admitted.0 += 1,
-            Input::PeerDown { .. } => self.view.durable.0 += 1,
-            Input::DisksHang(hang) => self.view.disks_hang = hang,
-            Input::Admin { id, command } => {
-                if command == AdminCommand::Demote {
+            Event::BatchSent { .. } => self.view.committed.0 += 1,
+            Event::PeerUp { .. } => self.view.admitted.0 += 1,
+            Event::PeerDown { .. } => self.view.durable.0 += 1,
+            Event::DisksHang(hang) => self.view.disks_hang = hang,
+            Event::Admin { id, command } => {
+                if command == AdminCommand::ForcedDemote {
                     self.outputs.push_back(Output::DropClients);
                     self.working = 0;
                     self.journaling.clear();
@@ -227,6 +227,7 @@ impl Core for FakeCore {
                 let result = Ok(());
                 self.outputs.push_back(Output::AdminReply { id, result });
             }
+            _ => {}
         }
     }
 
@@ -508,7 +509,10 @@ impl Node {
 
     /// Demotes the node although clients are attached.
     pub(crate) fn force_demote(&self) {
-        let answer = self.handle.command(Command::ForcedDemote).blocking_recv();
+        let answer = self
+            .handle
+            .command(AdminCommand::ForcedDemote)
+            .blocking_recv();
         answer
             .expect("every command is answered")
             .expect("the demotion succeeds");
@@ -534,7 +538,7 @@ impl Node {
 
     /// Stops the data thread and checks that it exits cleanly.
     pub(crate) fn stop(mut self) {
-        self.command(AdminCommand::Drain)
+        self.command(AdminCommand::ShutDown)
             .expect("the stop succeeds");
         let thread = self.thread.take().expect("stopped once");
         thread.join().expect("no panic").expect("no error");

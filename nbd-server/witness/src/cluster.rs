@@ -14,7 +14,7 @@ use repl_cluster::host::clock::now as boottime;
 use repl_cluster::witness::enrolment::Enrolment;
 use repl_cluster::witness::trust::Trust;
 use replicator::event::Event;
-use replicator::io::{AdminCommand, AdminResult, DiskError, DiskOp, Input, LogLevel, Output};
+use replicator::io::{AdminCommand, AdminResult, DiskError, DiskOp, LogLevel, Output};
 use replicator::memory::Buffer;
 use replicator::status::ailment::Ailment;
 use replicator::types::{AdminId, ConnId, Epoch, NODES_MAX, NodeId, Ticket};
@@ -208,7 +208,7 @@ impl Cluster {
             .retain(|name, _| roster.lists(name));
         self.config.replace(config.clone());
         let config = Box::new(config);
-        self.turn([Input::Config { config, gone }]);
+        self.turn([Event::Config { config, gone }]);
         true
     }
 
@@ -229,12 +229,12 @@ impl Cluster {
             frames,
             reports: watch::Sender::new(()),
         });
-        let knows = Input::PeerKnows {
+        let knows = Event::PeerKnows {
             peer,
             level,
             numbers,
         };
-        self.turn([knows, Input::PeerUp { conn, peer }]);
+        self.turn([knows, Event::PeerUp { conn, peer }]);
         (conn, receiver)
     }
 
@@ -249,7 +249,7 @@ impl Cluster {
         link.numbers = link.numbers.and_later(&later).unwrap_or(link.numbers);
         let (level, numbers) = (hello.level, link.numbers);
         drop(links);
-        self.turn([Input::PeerKnows {
+        self.turn([Event::PeerKnows {
             peer,
             level,
             numbers,
@@ -263,7 +263,7 @@ impl Cluster {
             link.reports.send_replace(());
         }
         let batch = None;
-        self.turn([Input::Frame { conn, frame, batch }]);
+        self.turn([Event::Frame { conn, frame, batch }]);
     }
 
     /// Asks a connected node for a report. The receiver changes when one arrives, and fails when
@@ -285,7 +285,8 @@ impl Cluster {
     pub(super) async fn restore_vote(self: &Rc<Self>) -> Result<(), String> {
         let (operator, answer) = oneshot::channel();
         self.operator.replace(Some(operator));
-        self.turn_with([Event::RestoreVote(RESTORE_VOTE)]);
+        let (id, command) = (RESTORE_VOTE, AdminCommand::RestoreVote);
+        self.turn([Event::Admin { id, command }]);
         match tokio::time::timeout(DECISION_TIMEOUT, answer).await {
             Ok(Ok(result)) => result.map_err(|error| error.to_string()),
             _ => Err("the witness could not store that in time: check its disk".to_owned()),
@@ -294,13 +295,13 @@ impl Cluster {
 
     pub(super) fn disconnected(self: &Rc<Self>, conn: ConnId) {
         self.links.borrow_mut().retain(|link| link.conn != conn);
-        self.turn([Input::PeerDown { conn }]);
+        self.turn([Event::PeerDown { conn }]);
     }
 
     /// Passes on the report that the process in which `peer` was Primary of `epoch` has exited.
     pub(super) fn term_ended(self: &Rc<Self>, peer: NodeId, epoch: Epoch) {
         let (id, command) = (AdminId(0), AdminCommand::TermEnded { peer, epoch });
-        self.turn([Input::Admin { id, command }]);
+        self.turn([Event::Admin { id, command }]);
     }
 
     async fn run_timers(self: Rc<Self>) {
@@ -320,11 +321,7 @@ impl Cluster {
         }
     }
 
-    fn turn<const N: usize>(self: &Rc<Self>, inputs: [Input<'_, Blocks>; N]) {
-        self.turn_with(inputs.map(Event::Io));
-    }
-
-    fn turn_with<const N: usize>(self: &Rc<Self>, events: [Event<'_, Blocks>; N]) {
+    fn turn<const N: usize>(self: &Rc<Self>, events: [Event<'_, Blocks>; N]) {
         let mut replica = self.replica.borrow_mut();
         let Some(replica) = replica.as_mut() else {
             return;
@@ -374,6 +371,8 @@ impl Cluster {
             Output::Reach { .. }
             | Output::Reply { .. }
             | Output::DropClients
+            | Output::Undo { .. }
+            | Output::Writer(_)
             | Output::AdminReply { .. } => {}
         }
     }
@@ -394,7 +393,7 @@ impl Cluster {
             let no_file = DiskError::Os(nix::libc::ENOENT);
             let write = move || write.map_or(Err(no_file), |(at, bytes)| state.write(at, &bytes));
             let result = spawn_blocking(write).await.unwrap_or(Err(DiskError::Short));
-            cluster.turn([Input::DiskDone { ticket, result }]);
+            cluster.turn([Event::DiskDone { ticket, result }]);
             cluster.writes_in_flight.send_modify(|count| *count -= 1);
         });
     }

@@ -94,12 +94,12 @@ pub struct Capacity {
 /// # Contract
 ///
 /// - **Turns.** The driver collects events and then reads the clock (`CLOCK_BOOTTIME`). It calls
-///   [`handle`](Self::handle) for each event and [`end_turn`](Self::end_turn) once. Then it takes
+///   [`on_event`](Self::on_event) for each event and [`end_turn`](Self::end_turn) once. Then it takes
 ///   all outputs with [`poll`](Self::poll) and carries them out in order. A turn without events is
 ///   due at [`poll_timeout`](Self::poll_timeout).
 /// - **Time** never decreases from call to call.
-/// - **Disk.** Every [`Output::Disk`] gets exactly one [`Input::DiskDone`]. Operations may run and
-///   complete in any order.
+/// - **Disk.** Every [`Output::Disk`] and [`Output::Undo`] gets exactly one [`Event::DiskDone`].
+///   Operations may run and complete in any order.
 /// - **Durability** is decided here: a frame that asserts durability is output only after the
 ///   matching completion. The driver sends every frame at once.
 /// - **Connections.** Each frame carries its connection. Frames of a closed connection are ignored.
@@ -176,22 +176,16 @@ struct Lifecycle {
 
 impl<M: Memory> Replica<M> {
     /// Handles one event. Never fails and never blocks.
-    pub fn on_event<'a>(&mut self, now: Time, event: impl Into<Event<'a, M::Buffer>>) {
+    pub fn on_event(&mut self, now: Time, event: Event<'_, M::Buffer>) {
         self.env.advance_time(now);
-        let event = event.into();
         if !self.is_routine_event(&event) {
             self.routine.end();
         }
         match event {
-            Event::Io(input) => self.on_input(input),
             Event::Supervised(promotes) => self.env.set_advises_moves(promotes),
             Event::ContinueAlone(is_wanted) => {
                 self.exemption
                     .configure(&mut self.env, &self.disk, &mut self.peers, is_wanted);
-            }
-            Event::WriterRequest { writer, req, op } => {
-                let (clients, mut cx) = self.lend_clients();
-                clients.submit_as(&mut cx, writer, req, op);
             }
             Event::ServiceSetUp(is_set_up) => self.lifecycle.is_service_set_up = is_set_up,
             Event::DiskStall(stall) => self.lifecycle.stall = stall,
@@ -200,44 +194,21 @@ impl<M: Memory> Replica<M> {
                 let (clients, mut cx) = self.lend_clients();
                 clients.release_by_writer(&mut cx, writer);
             }
-            Event::ReleaseLease {
-                id,
-                claim,
-                deadline,
-            } => self.release_lease(id, claim, deadline),
-            Event::Reserve {
-                id,
-                duration_ms,
-                deadline,
-            } => self.request_reservation(id, duration_ms, deadline),
             Event::ReleaseReservation => {
                 let (reservations, mut cx) = self.lend_reservations();
                 reservations.release(&mut cx);
             }
-            Event::RestoreVote(id) => self.restore_vote(id),
-            Event::OverruleWitness(id) => self.overrule_witness(id),
             Event::HandOverVote => self.lifecycle.hands_over_vote = true,
-            Event::ShutDown(id) => self.shut_down(id),
             Event::TimeOfDay(time) => self.disk.set_time_of_day(time),
             Event::Undo(change) => self.disk.change_undo(&mut self.env, change),
-            Event::BadBlock { id, volume, block } => self.repair_block(id, volume, block),
-            Event::ZeroLostBlock {
-                id,
-                volume,
-                block,
-                deadline,
-            } => self.request_zeroing(id, (volume, block), deadline),
-            Event::Bookmark { id, name, deadline } => self.request_bookmark(id, name, deadline),
-        }
-    }
-
-    fn on_input(&mut self, input: Input<'_, M::Buffer>) {
-        match input {
-            Input::Client { req, op } => {
+            Event::Client { writer, req, op } => {
                 let (clients, mut cx) = self.lend_clients();
-                clients.submit(&mut cx, Origin::Plain, req, op);
+                match writer {
+                    Some(writer) => clients.submit_as(&mut cx, writer, req, op),
+                    None => clients.submit(&mut cx, Origin::Plain, req, op),
+                }
             }
-            Input::PeerKnows {
+            Event::PeerKnows {
                 peer,
                 level,
                 numbers,
@@ -246,27 +217,34 @@ impl<M: Memory> Replica<M> {
                     peer.on_hello(level, numbers);
                 }
             }
-            Input::PeerUp { conn, peer } => self.on_connected(conn, peer),
-            Input::PeerDown { conn } => self.on_disconnected(conn),
-            Input::Frame { conn, frame, batch } => {
+            Event::PeerUp { conn, peer } => self.on_connected(conn, peer),
+            Event::PeerDown { conn } => self.on_disconnected(conn),
+            Event::Frame { conn, frame, batch } => {
                 let result = self.on_frame(conn, frame, batch);
                 self.or_fault(result);
             }
-            Input::BatchSent { conn } => {
+            Event::BatchSent { conn } => {
                 if let Some(peer) = self.peers.on_mut(conn) {
                     peer.on_batch_sent();
                 }
             }
-            Input::DiskDone { ticket, result } => self.on_disk_done(ticket, result),
-            Input::DisksHang(hang) => self.lifecycle.disks_hang = hang,
-            Input::Config { config, gone } => self.reconfigure(*config, gone),
-            Input::Admin { id, command } => self.on_command(id, command),
+            Event::DiskDone { ticket, result } => self.on_disk_done(ticket, result),
+            Event::DisksHang(hang) => self.lifecycle.disks_hang = hang,
+            Event::Config { config, gone } => self.reconfigure(*config, gone),
+            Event::Admin { id, command } => self.on_command(id, command),
         }
     }
 
-    /// Returns the next output, or `None` when there are no more.
+    /// Returns the next output, or `None` when there are no more. Orders about writers come first, so
+    /// that a closed connection gets no reply. The undo file's operations come last.
     pub fn poll(&mut self) -> Option<Output<M::Buffer>> {
-        self.env.take()
+        if let Some(event) = self.clients.next_writer_event() {
+            return Some(Output::Writer(event));
+        }
+        self.env.take().or_else(|| {
+            let (ticket, op) = self.disk.next_undo_op()?;
+            Some(Output::Undo { ticket, op })
+        })
     }
 
     /// How much the driver may submit at the moment.

@@ -13,7 +13,8 @@ use std::rc::Rc;
 use data_path::reactor::pool::{Pool, PoolBuffer};
 use data_path::reactor::ring::{Medium, Ring, Target};
 use data_path::reactor::sizes;
-use replicator::io::{AdminCommand, ClientOp, DiskError, DiskOp, Input, Output, WriteData};
+use replicator::event::Event;
+use replicator::io::{AdminCommand, ClientOp, DiskError, DiskOp, Output, WriteData};
 use replicator::memory::{Buffer, Memory, Purpose};
 use replicator::meta::config::Name;
 use replicator::meta::label::{FormatParams, format_node};
@@ -38,7 +39,7 @@ const TURN_NANOS: u64 = 50_000;
 /// Every block has these contents, so a store needs only one.
 static BLOCK: [u8; BLOCK_BYTES] = [0x5a; BLOCK_BYTES];
 
-type Inputs = Vec<Input<'static, PoolBuffer>>;
+type Inputs = Vec<Event<'static, PoolBuffer>>;
 
 /// A disk that starts with these bytes, and reads as zeroes after them.
 struct Image(Vec<u8>);
@@ -180,7 +181,7 @@ impl Trio {
         let (id, deadline) = (AdminId(1), now.after(60_000_000_000));
         let command = AdminCommand::Promote { deadline };
         trio.turns
-            .push_back((PRIMARY, vec![Input::Admin { id, command }]));
+            .push_back((PRIMARY, vec![Event::Admin { id, command }]));
         trio.idle_until(|core| core.view().serving);
         (0..FILLED_BLOCKS).for_each(|block| trio.request(write(block)));
         trio.apply_all();
@@ -216,8 +217,14 @@ impl Trio {
     /// Submits one request, and runs all turns that follow from it.
     fn request(&mut self, op: ClientOp<'static, PoolBuffer>) {
         let req = ReqId(self.replies);
-        self.turns
-            .push_back((PRIMARY, vec![Input::Client { req, op }]));
+        self.turns.push_back((
+            PRIMARY,
+            vec![Event::Client {
+                writer: None,
+                req,
+                op,
+            }],
+        ));
         self.run_turns();
         while self.replies == req.0 {
             self.wait();
@@ -263,19 +270,19 @@ impl Trio {
                 Output::Disk { ticket, op } => {
                     self.nodes[node].perform(op);
                     let result = Ok(());
-                    completions.push(Input::DiskDone { ticket, result });
+                    completions.push(Event::DiskDone { ticket, result });
                 }
                 Output::Send { conn, frame, batch } => {
                     let peer = conn.0 as usize;
                     let batch = batch.map(|batch| {
-                        completions.push(Input::BatchSent { conn });
+                        completions.push(Event::BatchSent { conn });
                         let memory = self.nodes[peer].core.memory_mut();
                         let mut copy = memory.alloc(Purpose::Peer, batch.blocks()).expect("room");
                         copy.bytes_mut().copy_from_slice(batch.bytes());
                         copy
                     });
                     let conn = ConnId(node as u64);
-                    sent.push((peer, vec![Input::Frame { conn, frame, batch }]));
+                    sent.push((peer, vec![Event::Frame { conn, frame, batch }]));
                 }
                 Output::Reply { result, .. } => {
                     result.expect("no request fails");
@@ -292,15 +299,15 @@ impl Trio {
     }
 }
 
-fn connect(peer: usize) -> [Input<'static, PoolBuffer>; 2] {
+fn connect(peer: usize) -> [Event<'static, PoolBuffer>; 2] {
     let (conn, peer) = (ConnId(peer as u64), NodeId(peer as u8));
     let (level, numbers) = (FEATURE_LEVEL, Numbers::default());
-    let hello = Input::PeerKnows {
+    let hello = Event::PeerKnows {
         peer,
         level,
         numbers,
     };
-    [hello, Input::PeerUp { conn, peer }]
+    [hello, Event::PeerUp { conn, peer }]
 }
 
 fn write(block: u64) -> ClientOp<'static, PoolBuffer> {

@@ -91,11 +91,10 @@ pub(crate) fn submit(
         }
     };
     let req = ReqId(id);
-    match writer {
-        None => replica.on_event(now, Input::Client { req, op }),
-        Some(writer) if !replica.accepts(writer, &op) => return Submission::Rejected,
-        Some(writer) => replica.on_event(now, Event::WriterRequest { writer, req, op }),
+    if writer.is_some_and(|writer| !replica.accepts(writer, &op)) {
+        return Submission::Rejected;
     }
+    replica.on_event(now, Event::Client { writer, req, op });
     request.submitted = true;
     Submission::Accepted
 }

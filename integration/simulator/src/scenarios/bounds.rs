@@ -1,6 +1,7 @@
 //! Limits on queues and memory (P8), however far a peer lags.
 
-use replicator::io::{AdminCommand, Input};
+use replicator::event::Event;
+use replicator::io::AdminCommand;
 use replicator::replica::INCOMING_MAX;
 use replicator::types::Seq;
 use replicator::wire::frame::{Changed, Frame};
@@ -108,7 +109,7 @@ fn a_source_that_sends_unrequested_replies_is_disconnected() {
         }));
         let batch = None;
         let conn = id;
-        replica.on_event(now, Input::Frame { conn, frame, batch });
+        replica.on_event(now, Event::Frame { conn, frame, batch });
         assert!(replica.view().incoming as usize <= INCOMING_MAX);
     }
     c.nodes[C].replica = Some(replica);

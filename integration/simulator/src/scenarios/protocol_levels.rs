@@ -60,7 +60,7 @@ fn a_forced_promotion_raises_the_level() {
     (A..=C).for_each(|node| c.crash(node, POWER));
     c.restart(B);
     let forced = c.force(B, 10 * SECOND);
-assert_eq!(c.await_result(forced), Ok(()));
+    assert_eq!(c.await_result(forced), Ok(()));
     assert_eq!(c.nodes[B].view.level, FEATURE_LEVEL);
     c.must_write(B, 0, 0, 8);
 }

@@ -1,7 +1,8 @@
 //! Sends and receives frames, and opens, closes and cuts connections.
 
 use replicator::Replica;
-use replicator::io::{DropReason, Input};
+use replicator::event::Event as CoreEvent;
+use replicator::io::DropReason;
 use replicator::journal::batch::{self, Header};
 use replicator::memory::{Buffer, Purpose};
 use replicator::types::*;
@@ -234,7 +235,7 @@ impl Cluster {
                 .insert((from, node), (end, frame.clone()));
         }
         let conn = self.net.conns[end.0].ids[end.1];
-        replica.on_event(now, Input::Frame { conn, frame, batch });
+        replica.on_event(now, CoreEvent::Frame { conn, frame, batch });
     }
 
     /// Queues an event for the node at one end of a connection, if that end is still up.

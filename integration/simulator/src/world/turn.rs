@@ -54,7 +54,7 @@ impl Cluster {
         let n = &mut self.nodes[node];
         let hang = n.io.is_hanging(self.now);
         if hang != n.view.disks_hang {
-            replica.on_event(now, Input::DisksHang(hang));
+            replica.on_event(now, Event::DisksHang(hang));
         }
         if self.options.has_summaries() {
             n.summaries.advance(&mut replica, self.now);
@@ -63,7 +63,6 @@ impl Cluster {
         limits::check_hold(&replica, now);
         self.learn_known_records(&replica);
         let n = &mut self.nodes[node];
-        let writer_events: Vec<_> = std::iter::from_fn(|| replica.poll_writers()).collect();
         let mut outputs = std::mem::take(&mut self.outputs);
         while let Some(output) = replica.poll() {
             outputs.push(output);
@@ -81,14 +80,11 @@ impl Cluster {
         n.replica = Some(replica);
 
         self.before_outputs(node, &view);
-        for event in writer_events {
-            self.on_writer_event(node, event);
-        }
         for output in outputs.drain(..) {
             self.carry_out(node, output);
         }
         self.outputs = outputs;
-        self.drive_undo(node);
+        self.watch_undo(node);
         self.after_outputs(node, view);
         if let Some(timeout) = timeout {
             let at = self.nodes[node].clock.global(timeout).max(self.now + 1);
@@ -104,9 +100,10 @@ impl Cluster {
         now: Time,
         event: NodeEvent,
     ) {
+        let admin = |id, command| Event::Admin { id, command };
         match event {
             NodeEvent::Disk(ticket, result) => {
-                replica.on_event(now, Input::DiskDone { ticket, result });
+                replica.on_event(now, Event::DiskDone { ticket, result });
             }
             NodeEvent::PeerUp(conn, side) => {
                 let c = &self.net.conns[conn];
@@ -117,24 +114,24 @@ impl Cluster {
                 let numbers = numbering.translation_from(&self.nodes[other].numbering);
                 replica.on_event(
                     now,
-                    Input::PeerKnows {
+                    Event::PeerKnows {
                         peer,
                         level,
                         numbers,
                     },
                 );
-                replica.on_event(now, Input::PeerUp { conn, peer });
+                replica.on_event(now, Event::PeerUp { conn, peer });
             }
             NodeEvent::PeerDown(conn, side) => {
                 self.net.conns[conn].up[side] = false;
                 let conn = self.net.conns[conn].ids[side];
-                replica.on_event(now, Input::PeerDown { conn });
+                replica.on_event(now, Event::PeerDown { conn });
             }
             NodeEvent::Readable(conn, side) => self.receive(replica, now, (conn, side)),
             NodeEvent::Sent(conn, side) => {
                 self.checks.windows.on_batch_left((conn, side));
                 let conn = self.net.conns[conn].ids[side];
-                replica.on_event(now, Input::BatchSent { conn });
+                replica.on_event(now, Event::BatchSent { conn });
             }
             NodeEvent::Client(id) => self.submit_request(node, replica, now, id),
             NodeEvent::Admin(id, command) if cuts_rewind(replica, command) => {
@@ -144,17 +141,17 @@ impl Cluster {
             NodeEvent::Admin(id, command) => {
                 self.trace(|| format!("{node} receives {command:?}"));
                 let command = self.nodes[node].numbering.command_for_core(command);
-                replica.on_event(now, Input::Admin { id, command });
+                replica.on_event(now, admin(id, command));
             }
             NodeEvent::ShutDown(id) => {
                 self.trace(|| format!("{node} shuts down"));
-                replica.on_event(now, Event::ShutDown(id));
+                replica.on_event(now, admin(id, AdminCommand::ShutDown));
             }
             NodeEvent::HandOverVote => replica.on_event(now, Event::HandOverVote),
             NodeEvent::Config => {
                 let config = Box::new(self.nodes[node].core_config());
                 let gone = Vec::new();
-                replica.on_event(now, Input::Config { config, gone });
+                replica.on_event(now, Event::Config { config, gone });
             }
             NodeEvent::ContinueAlone(is_wanted) => {
                 self.nodes[node].continues_alone = is_wanted;
@@ -166,11 +163,13 @@ impl Cluster {
                 let (id, deadline) = (AdminId(id), now.after(2 * SECOND));
                 replica.on_event(
                     now,
-                    Event::Reserve {
+                    admin(
                         id,
-                        duration_ms,
-                        deadline,
-                    },
+                        AdminCommand::Reserve {
+                            duration_ms,
+                            deadline,
+                        },
+                    ),
                 );
             }
             NodeEvent::ReleaseReservation => {
@@ -180,15 +179,19 @@ impl Cluster {
                     .on_release(&self.nodes[node], self.now);
                 replica.on_event(now, Event::ReleaseReservation);
             }
-            NodeEvent::RestoreVote(id) => replica.on_event(now, Event::RestoreVote(id)),
-            NodeEvent::OverruleWitness(id) => replica.on_event(now, Event::OverruleWitness(id)),
+            NodeEvent::RestoreVote(id) => {
+                replica.on_event(now, admin(id, AdminCommand::RestoreVote))
+            }
+            NodeEvent::OverruleWitness(id) => {
+                replica.on_event(now, admin(id, AdminCommand::OverruleWitness))
+            }
             NodeEvent::ServiceSetUp(is) => replica.on_event(now, Event::ServiceSetUp(is)),
             NodeEvent::DiskStall(stall) => replica.on_event(now, Event::DiskStall(stall)),
             NodeEvent::Undo(call) => self.change_undo(node, replica, now, call),
             NodeEvent::Bookmark(id) => {
                 let name = id.0.to_string().parse().expect("a number is a valid name");
                 let deadline = now.after(2 * SECOND);
-                replica.on_event(now, Event::Bookmark { id, name, deadline });
+                replica.on_event(now, admin(id, AdminCommand::Bookmark { name, deadline }));
             }
             NodeEvent::Repeated(end, frame) => self.pass_frame(replica, now, end, *frame, None),
         }
@@ -274,6 +277,8 @@ impl Cluster {
     fn carry_out(&mut self, node: usize, output: Output<SimBuffer>) {
         match output {
             Output::Disk { ticket, op } => self.start_disk_op(node, ticket, op),
+            Output::Undo { ticket, op } => self.start_undo_op(node, ticket, op),
+            Output::Writer(event) => self.on_writer_event(node, event),
             Output::Send { conn, frame, batch } => self.send(node, conn, &frame, batch),
             Output::Drop {
                 conn,

@@ -78,8 +78,8 @@ impl Cluster {
         replica.on_event(now, Event::Undo(change));
     }
 
-    /// Starts the operations on the undo file that a node's turn has produced.
-    pub(super) fn drive_undo(&mut self, node: usize) {
+    /// Tells the checks of the points whether a node's undo file works, after its turn.
+    pub(super) fn watch_undo(&mut self, node: usize) {
         let (n, points) = (&self.nodes[node], &mut self.checks.points[node]);
         let Some(config) = n.undo else { return };
         let is_late = |began| {
@@ -90,24 +90,22 @@ impl Cluster {
             _ if n.io.oldest_start(UNDO).is_some_and(is_late) => points.on_file_lost(),
             _ => {}
         }
-        while let Some((ticket, op)) = self.nodes[node]
-            .replica
-            .as_mut()
-            .and_then(|r| r.poll_undo())
-        {
-            let blocks = blocks_of(&op);
-            assert!(
-                blocks.end <= block_at(config.bytes),
-                "node {node}: the undo file ends before {blocks:?}"
-            );
-            if let UndoOp::Write { buffer, .. } = &op {
-                check_format(&self.nodes[node].disks, buffer.bytes());
-                self.checks.points[node].on_write(config, blocks);
-            }
-            let flight = Flight::on_undo(ticket, op, &self.nodes[node].disks, self.now);
-            let id = self.next_id();
-            self.launch(node, id, flight);
+    }
+
+    pub(super) fn start_undo_op(&mut self, node: usize, ticket: Ticket, op: UndoOp<SimBuffer>) {
+        let config = self.nodes[node].undo.expect("the node has an undo file");
+        let blocks = blocks_of(&op);
+        assert!(
+            blocks.end <= block_at(config.bytes),
+            "node {node}: the undo file ends before {blocks:?}"
+        );
+        if let UndoOp::Write { buffer, .. } = &op {
+            check_format(&self.nodes[node].disks, buffer.bytes());
+            self.checks.points[node].on_write(config, blocks);
         }
+        let flight = Flight::on_undo(ticket, op, &self.nodes[node].disks, self.now);
+        let id = self.next_id();
+        self.launch(node, id, flight);
     }
 
     /// Steps a node's time of day.

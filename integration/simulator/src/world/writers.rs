@@ -146,14 +146,8 @@ impl Cluster {
                 self.trace(|| format!("{node} receives {call:?}"));
                 self.history.write_leases.on_release(claim);
                 let id = AdminId(id);
-                replica.on_event(
-                    now,
-                    CoreEvent::ReleaseLease {
-                        id,
-                        claim,
-                        deadline,
-                    },
-                );
+                let command = replicator::io::AdminCommand::ReleaseLease { claim, deadline };
+                replica.on_event(now, CoreEvent::Admin { id, command });
             }
             LeaseCall::Open(id) => self.present_claim(replica, now, id),
             LeaseCall::Close(id) => {

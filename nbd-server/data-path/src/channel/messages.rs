@@ -7,7 +7,6 @@ use std::path::PathBuf;
 
 use replicator::ReplicaConfig;
 use replicator::io::{AdminCommand, DropReason};
-use replicator::meta::bookmark::Bookmark;
 use replicator::types::{NodeId, RecordId, Time, VolumeId};
 use replicator::wire::numbers::Numbers;
 use replicator::write_lease::{Claim, ClaimRefusal, TakeRefusal};
@@ -107,10 +106,14 @@ pub enum ToData {
         /// How long clients may wait for hung local disks while another node could serve them.
         disk_timeout_ms: u32,
     },
-    /// A command, which succeeds or fails.
+    /// Disconnects all NBD clients without answering their pending requests.
+    DropClients,
+    /// A command for the core. The data thread refuses it as [in use](super::ExitCode::InUse) if it
+    /// would take data away from an attached client. [`AdminCommand::Drain`] and
+    /// [`AdminCommand::ShutDown`] disconnect all clients, and end the data thread.
     Command {
         /// The command.
-        command: Command,
+        command: AdminCommand,
         /// Answered after a snapshot that shows the command's effect.
         answer: AnswerSender,
     },
@@ -174,71 +177,6 @@ pub struct UndoParams {
     pub bytes: u64,
     /// The age at which a point is erased.
     pub keep_ms: u64,
-}
-
-/// A command for the data thread.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Command {
-    /// A command for the core.
-    ///
-    /// The data thread refuses it as [in use](super::ExitCode::InUse) if it would take data
-    /// away from an attached client. [`AdminCommand::Drain`] disconnects all clients and ends the
-    /// data thread. If writes would wait for this node, it first asks the Primary to drop it.
-    Core(AdminCommand),
-    /// [`AdminCommand::Demote`], without the check for attached clients.
-    ForcedDemote,
-    /// [`AdminCommand::Drain`] for a restart in place. The node is back at once, so it does not ask
-    /// the Primary to drop it.
-    DrainForRestart,
-    /// Disconnects all NBD clients without answering their pending requests.
-    DropClients,
-    /// Ends a write lease.
-    ReleaseLease {
-        /// The lease's claim.
-        claim: Claim,
-        /// When to stop waiting for the commit.
-        deadline: Time,
-    },
-    /// Asks the voters for a reservation.
-    Reserve {
-        /// How long no other node may be promoted.
-        duration_ms: u32,
-        /// When to stop waiting for the voters.
-        deadline: Time,
-    },
-    /// On a witness: votes in the old history again, despite a forced promotion.
-    RestoreVote,
-    /// On a data node: continues with the data nodes' logs, although the witness is ahead of them.
-    OverruleWitness,
-    /// Repairs a block that another process has found bad.
-    RepairBlock {
-        /// The block's volume.
-        volume: VolumeId,
-        /// The block's number.
-        block: u64,
-    },
-    /// Overwrites a block with zeroes, if no reachable node can read it.
-    ZeroLostBlock {
-        /// The block's volume.
-        volume: VolumeId,
-        /// The block's number.
-        block: u64,
-        /// When to stop waiting for the commit.
-        deadline: Time,
-    },
-    /// Commits a bookmark.
-    Bookmark {
-        /// The name for the point.
-        name: Bookmark,
-        /// When to stop waiting for the commit.
-        deadline: Time,
-    },
-}
-
-impl From<AdminCommand> for Command {
-    fn from(command: AdminCommand) -> Self {
-        Self::Core(command)
-    }
 }
 
 /// The data thread's side of the answer to a command.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use replicator::Replica;
 use replicator::event::Event as CoreEvent;
-use replicator::io::{AdminCommand, Answer, ClientError, ClientOp, Input, Output, READ_BYTES_MAX};
+use replicator::io::{AdminCommand, Answer, ClientError, ClientOp, Output, READ_BYTES_MAX};
 use replicator::memory::{Memory, Purpose};
 use replicator::meta::volumes::Volumes;
 use replicator::replica::{CLIENT_BLOCKS_MIN, Capacity, UNAPPLIED_MAX};
@@ -26,7 +26,7 @@ pub use crate::host::clock::now;
 /// The state machine that the reactor drives: a [`Replica`], or a test double.
 pub trait Core {
     /// Processes one input.
-    fn handle(&mut self, now: Time, input: Input<'_, PoolBuffer>);
+    fn handle(&mut self, now: Time, input: CoreEvent<'_, PoolBuffer>);
     /// Finishes a turn, after all of its inputs.
     fn end_turn(&mut self, now: Time);
     /// Returns the next output to perform.
@@ -77,7 +77,7 @@ pub trait Core {
 }
 
 impl Core for Replica<Pool> {
-    fn handle(&mut self, now: Time, input: Input<'_, PoolBuffer>) {
+    fn handle(&mut self, now: Time, input: CoreEvent<'_, PoolBuffer>) {
         self.on_event(now, input);
     }
     fn end_turn(&mut self, now: Time) {
@@ -272,15 +272,6 @@ pub struct Engine<C> {
 }
 
 impl<C: Core> Engine<C> {
-    /// Passes an input to the core. A client request is first traced and classified for the
-    /// metrics.
-    pub fn input(&mut self, input: Input<'_, PoolBuffer>) {
-        if let Input::Client { req, op } = &input {
-            self.note_request(*req, op);
-        }
-        self.core.handle(self.now, input);
-    }
-
     /// Passes an admitted request to the core, as `writer` if its connection has a claim. Returns
     /// `false`, and frees the request, if the core has closed that writer.
     #[must_use]
@@ -291,12 +282,10 @@ impl<C: Core> Engine<C> {
         op: ClientOp<'_, PoolBuffer>,
     ) -> bool {
         self.note_request(req, &op);
-        let Some(writer) = writer else {
-            self.core.handle(self.now, Input::Client { req, op });
+        let accepts = |writer| self.core.replica().is_some_and(|r| r.accepts(writer, &op));
+        if writer.is_none_or(accepts) {
+            self.deliver(CoreEvent::Client { writer, req, op });
             return true;
-        };
-        if self.core.replica().is_some_and(|r| r.accepts(writer, &op)) {
-            return self.deliver(CoreEvent::WriterRequest { writer, req, op });
         }
         if let Some(work) = self.answered(req) {
             self.reads.give_back(work.asked.blocks);
@@ -304,18 +293,8 @@ impl<C: Core> Engine<C> {
         false
     }
 
-    /// Passes an event to the core. Returns `false` if the core is a test double that lacks it.
-    pub(super) fn deliver(&mut self, event: CoreEvent<'_, PoolBuffer>) -> bool {
-        match (event, self.core.replica()) {
-            (event, Some(replica)) => replica.on_event(self.now, event),
-            (CoreEvent::Io(input), None) => self.core.handle(self.now, input),
-            (CoreEvent::ShutDown(id), None) => {
-                let command = AdminCommand::Drain;
-                self.core.handle(self.now, Input::Admin { id, command });
-            }
-            (_, None) => return false,
-        }
-        true
+    pub fn deliver(&mut self, event: CoreEvent<'_, PoolBuffer>) {
+        self.core.handle(self.now, event);
     }
 
     fn note_request(&mut self, req: ReqId, op: &ClientOp<'_, PoolBuffer>) {

@@ -21,10 +21,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use replicator::event::{Event as CoreEvent, Stall};
-use replicator::io::{AdminCommand, DiskOp, Input, LogLevel, LogLine, Output};
+use replicator::io::{AdminCommand, DiskOp, LogLevel, LogLine, Output};
 use replicator::meta::superblock::VolumeRecord;
 use replicator::meta::volumes::Volumes;
 use replicator::types::*;
+use replicator::undo::driver::UndoOp;
 
 use self::undo::Undo;
 use self::writers::Writers;
@@ -103,6 +104,7 @@ pub struct Server<C> {
     dirty_peers: Vec<u32>,
     /// The disk operations of this turn. They are started after the sends.
     disk_ops: Vec<(Ticket, DiskOp<PoolBuffer>)>,
+    undo_ops: Vec<(Ticket, UndoOp<PoolBuffer>)>,
     control: DataEnd,
     bell: Rc<OwnedFd>,
     commands: PendingCommands,
@@ -201,6 +203,7 @@ impl<C: Core> Server<C> {
             dirty_clients: Vec::with_capacity(CLIENTS_MAX),
             dirty_peers: Vec::with_capacity(PEERS_MAX),
             disk_ops: Vec::with_capacity(disk::OPERATIONS_MAX),
+            undo_ops: Vec::with_capacity(disk::OPERATIONS_MAX),
             control,
             bell,
             commands: PendingCommands::default(),
@@ -317,7 +320,7 @@ impl<C: Core> Server<C> {
         }
         self.completions = completions;
         while let Some((ticket, result)) = self.disks.pop_ended() {
-            self.engine.input(Input::DiskDone { ticket, result });
+            self.engine.deliver(CoreEvent::DiskDone { ticket, result });
         }
         self.close_ended_writers();
         self.run_connections();
@@ -331,7 +334,6 @@ impl<C: Core> Server<C> {
         let now = self.engine.now;
         self.summary.renew(now, &mut self.engine.core);
         self.engine.core.end_turn(now);
-        self.handle_writer_events();
         while let Some(output) = self.engine.core.poll() {
             self.perform(output);
         }
@@ -380,7 +382,7 @@ impl<C: Core> Server<C> {
             Tag::Disk(key) => {
                 let (ring, now) = (&mut self.engine.ring, self.engine.now);
                 if let Some((ticket, result)) = self.disks.completed(ring, now, key, completion) {
-                    self.engine.input(Input::DiskDone { ticket, result });
+                    self.engine.deliver(CoreEvent::DiskDone { ticket, result });
                 }
             }
             Tag::ClientReceive(key) => {
@@ -538,7 +540,7 @@ impl<C: Core> Server<C> {
                     self.control.damage.set(node);
                 }
             }
-            self.engine.input(Input::PeerDown { conn });
+            self.engine.deliver(CoreEvent::PeerDown { conn });
             let is_replacement = |peer: &Peer| peer.node() == node && peer.over().is_none();
             if self.peers.find(is_replacement).is_none() {
                 self.report_peer_down(node);
@@ -562,6 +564,8 @@ impl<C: Core> Server<C> {
     fn perform(&mut self, output: Output<PoolBuffer>) {
         match output {
             Output::Disk { ticket, op } => self.disk_ops.push((ticket, op)),
+            Output::Undo { ticket, op } => self.undo_ops.push((ticket, op)),
+            Output::Writer(event) => self.on_writer_event(event),
             Output::Send { conn, frame, batch } => {
                 self.engine.recorder.note(|| Event::Said(&frame));
                 let key = self.peers.find(|peer| peer.conn() == conn);
@@ -671,7 +675,10 @@ impl<C: Core> Server<C> {
         for (ticket, op) in self.disk_ops.drain(..) {
             self.disks.start(&mut self.engine.ring, now, ticket, op);
         }
-        self.start_undo_ops();
+        for (ticket, op) in self.undo_ops.drain(..) {
+            self.disks
+                .start_undo(&mut self.engine.ring, now, ticket, op);
+        }
     }
 
     /// Passes changed volume sizes to the attached clients, so that they can use new space at once.

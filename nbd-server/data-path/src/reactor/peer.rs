@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 
 use nix::errno::Errno;
-use replicator::io::Input;
+use replicator::event::Event;
 use replicator::memory::{Buffer, Memory, Purpose};
 use replicator::types::*;
 use replicator::wire::frame::codec::encode_short;
@@ -215,7 +215,7 @@ impl Peer {
             self.intake = Intake::Starved(frame, header);
         } else {
             let conn = self.conn;
-            engine.input(Input::Frame {
+            engine.deliver(Event::Frame {
                 conn,
                 frame,
                 batch: None,
@@ -274,7 +274,7 @@ impl Peer {
             }
             if batch.filled >= PIECE_BYTES {
                 // Report the progress as a ping, so that the core does not time the peer out.
-                engine.input(Input::Frame {
+                engine.deliver(Event::Frame {
                     conn: self.conn,
                     frame: Frame::Ping,
                     batch: None,
@@ -283,7 +283,7 @@ impl Peer {
             return Err(Stop::For(Progress::Waits));
         }
         if let Intake::Batch(frame, batch) = std::mem::replace(&mut self.intake, Intake::Frames) {
-            engine.input(Input::Frame {
+            engine.deliver(Event::Frame {
                 conn: self.conn,
                 frame,
                 batch: Some(batch.buffer),
@@ -379,7 +379,7 @@ impl Peer {
             Ok(Sent::Part) => {}
             Ok(Sent::All) => {
                 for _ in 0..std::mem::take(&mut self.batches) {
-                    engine.input(Input::BatchSent { conn: self.conn });
+                    engine.deliver(Event::BatchSent { conn: self.conn });
                 }
                 self.flush(engine, key);
             }

@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 
-use data_path::channel::Command;
 use repl_cluster::admin::Role;
 use replicator::view::{ConnectionState, Membership};
 
@@ -68,7 +67,7 @@ fn reload(
     parts: &Others,
     text: &str,
     dry_run: bool,
-) -> (Result<String, AdminError>, Vec<Command>) {
+) -> (Result<String, AdminError>, Vec<AdminCommand>) {
     let (reload, mut sent) = (
         Reload {
             cx: &bench.cx,

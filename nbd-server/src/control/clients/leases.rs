@@ -6,7 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-use data_path::channel::{Command, DataHandle, Opening, Snapshot, Taking, ToData};
+use data_path::channel::{DataHandle, Opening, Snapshot, Taking, ToData};
 use data_path::nbd::exports::{CLAIM_SEPARATOR, ExportQuery};
 use repl_cluster::admin::lease::{KnownRecord, Lease};
 use repl_cluster::admin::{AdminError, ExitCode, WriteLeaseStatus};
@@ -241,7 +241,7 @@ impl Clients {
         let (_, claim, _) = parse(export).map_err(|why| AdminError::new(ExitCode::Usage, why))?;
         self.cx.refuse_if_stopping()?;
         let deadline = deadline_in(timeout_ms);
-        let command = Command::ReleaseLease { claim, deadline };
+        let command = AdminCommand::ReleaseLease { claim, deadline };
         self.cx
             .run(command, time_until(deadline) + ANSWER_TIMEOUT)
             .await

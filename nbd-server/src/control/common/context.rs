@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use data_path::channel::{Command, DataHandle, Snapshot};
+use data_path::channel::{DataHandle, Snapshot};
 use quorum::Quorum;
 use repl_cluster::admin::undo::UndoStatus;
 use repl_cluster::admin::{AdminError, ExitCode};
@@ -153,7 +153,7 @@ impl Context {
     /// Sends a command, and waits at most `timeout` for the data thread's answer.
     pub(crate) async fn run(
         &self,
-        command: impl Into<Command>,
+        command: AdminCommand,
         timeout: Duration,
     ) -> Result<(), AdminError> {
         await_data_thread(self.data.command(command), timeout).await?

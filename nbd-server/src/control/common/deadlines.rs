@@ -36,6 +36,10 @@ pub(crate) fn deadline_mut(command: &mut AdminCommand) -> Option<&mut Time> {
         | AdminCommand::AddVolume { deadline, .. }
         | AdminCommand::RemoveVolume { deadline, .. }
         | AdminCommand::SuspendIo { deadline }
+        | AdminCommand::ReleaseLease { deadline, .. }
+        | AdminCommand::Reserve { deadline, .. }
+        | AdminCommand::ZeroLostBlock { deadline, .. }
+        | AdminCommand::Bookmark { deadline, .. }
         | AdminCommand::RaiseLevel { deadline } => Some(deadline),
         AdminCommand::Demote
         | AdminCommand::Connect { .. }
@@ -45,6 +49,11 @@ pub(crate) fn deadline_mut(command: &mut AdminCommand) -> Option<&mut Time> {
         | AdminCommand::Verify { .. }
         | AdminCommand::StopVerify
         | AdminCommand::ResumeIo
+        | AdminCommand::ForcedDemote
+        | AdminCommand::RestoreVote
+        | AdminCommand::OverruleWitness
+        | AdminCommand::RepairBlock { .. }
+        | AdminCommand::ShutDown
         | AdminCommand::Drain => None,
     }
 }

@@ -2,7 +2,6 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use data_path::channel::Command as ToCore;
 use repl_cluster::admin::{AdminError, ExitCode};
 
 use super::*;
@@ -61,7 +60,11 @@ impl Pair {
     }
 
     /// Runs the handler once. Returns the commands that the core has got.
-    fn call(&self, connections: impl Fn() -> u64, answer: Result<(), AdminError>) -> Vec<ToCore> {
+    fn call(
+        &self,
+        connections: impl Fn() -> u64,
+        answer: Result<(), AdminError>,
+    ) -> Vec<AdminCommand> {
         let (config, view, mut sent) = (self.bench.cx.config(), View::default(), Vec::new());
         let call = self
             .fencing
@@ -166,9 +169,7 @@ fn only_switched_off_confirms_a_stop_and_only_if_the_peer_stayed_away() {
     let count = Cell::new(0);
     assert_eq!(pair.call(|| count.replace(1), Ok(())), []);
 
-    let confirmed = [ToCore::Core(AdminCommand::ConfirmStopped {
-        peer: NodeId(1),
-    })];
+    let confirmed = [AdminCommand::ConfirmStopped { peer: NodeId(1) }];
     let refusal = AdminError::new(ExitCode::Failed, "it is behind");
     assert_eq!(pair.call(|| 1, Err(refusal)), confirmed);
     assert!(pair.fencing.note().unwrap().ends_with("it is behind"));

@@ -1,7 +1,5 @@
 //! Tests of the rules for peers, without sockets.
 
-use data_path::channel::Command;
-
 use super::*;
 use crate::control::testing::Bench;
 
@@ -33,7 +31,7 @@ fn only_a_wanted_peer_of_this_resource_can_end_a_term() {
         }
     };
     let (hello, peer) = (peers.hello("b", "a"), NodeId(1));
-    let ended = Command::Core(AdminCommand::TermEnded { peer, epoch });
+    let ended = AdminCommand::TermEnded { peer, epoch };
     assert_eq!(sent_after(hello), Some(ended));
     assert_eq!(sent_after(peers.hello("x", "a")), None);
     let resource = "other".try_into().unwrap();

@@ -290,13 +290,7 @@ fn clients_of_a_primary_without_a_majority_are_disconnected_after_a_while() {
 
     let began = Instant::now();
     daemon.publish(|snapshot| snapshot.view.lease_until = until_ns(0));
-    assert!(matches!(
-        daemon.take(true),
-        ToData::Command {
-            command: Command::DropClients,
-            ..
-        }
-    ));
+    assert!(matches!(daemon.next(), ToData::DropClients));
     assert!(began.elapsed() >= Duration::from_millis(300));
     until("clients are turned away", || {
         opens().contains("has no quorum").then_some(())

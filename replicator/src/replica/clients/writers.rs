@@ -139,19 +139,17 @@ impl<B: Buffer> Clients<B> {
         self.leases.is_open(writer, volume)
     }
 
-    /// Submits a writer's request. Returns `false`, and ignores the request, if the writer is closed.
+    /// Submits a writer's request. Ignores it if the writer is closed.
     pub(crate) fn submit_as<M: Memory<Buffer = B>>(
         &mut self,
         cx: &mut Context<'_, M>,
         writer: WriterId,
         req: ReqId,
         op: ClientOp<'_, B>,
-    ) -> bool {
-        let is_open = self.accepts(writer, &op);
-        if is_open {
+    ) {
+        if self.accepts(writer, &op) {
             self.submit(cx, Origin::Writer(writer), req, op);
         }
-        is_open
     }
 
     pub(crate) fn next_writer_event(&mut self) -> Option<WriterEvent> {

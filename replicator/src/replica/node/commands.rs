@@ -13,10 +13,13 @@ use crate::types::*;
 
 impl<M: Memory> Replica<M> {
     pub(super) fn on_command(&mut self, id: AdminId, command: AdminCommand) {
+        use AdminCommand as C;
+        let works_after_failure =
+            matches!(command, C::Drain | C::ShutDown | C::ReleaseLease { .. });
         let result = match self.lifecycle.failure {
-            Some(reason) if command != AdminCommand::Drain => Some(Err(AdminError::Failed(
-                format!("this node has failed: {reason}; fix the cause and restart repld"),
-            ))),
+            Some(reason) if !works_after_failure => Some(Err(AdminError::Failed(format!(
+                "this node has failed: {reason}; fix the cause and restart repld"
+            )))),
             _ => self.execute(id, command),
         };
         if let Some(result) = result {
@@ -39,12 +42,35 @@ impl<M: Memory> Replica<M> {
                 result
             }
             C::Force { deadline } => self.force(id, deadline),
-            C::Demote => {
+            C::Demote | C::ForcedDemote => {
                 self.demote_on_request(Some(id));
                 None
             }
             C::Drain => {
                 self.drain(id);
+                None
+            }
+            C::ShutDown => {
+                self.shut_down(id);
+                None
+            }
+            C::ReleaseLease { claim, deadline } => {
+                self.release_lease(id, claim, deadline);
+                None
+            }
+            C::Reserve {
+                duration_ms,
+                deadline,
+            } => {
+                self.request_reservation(id, duration_ms, deadline);
+                None
+            }
+            C::RestoreVote => {
+                self.restore_vote(id);
+                None
+            }
+            C::OverruleWitness => {
+                self.overrule_witness(id);
                 None
             }
             C::Fence { peer, deadline } => self.fence(id, Aim::Fence, Some(peer), deadline),
@@ -118,6 +144,22 @@ impl<M: Memory> Replica<M> {
                 Some(self.hold.resume(&mut self.env, role, conditions))
             }
 
+            C::Bookmark { name, deadline } => {
+                self.request_bookmark(id, name, deadline);
+                None
+            }
+            C::RepairBlock { volume, block } => {
+                self.repair_block(id, volume, block);
+                None
+            }
+            C::ZeroLostBlock {
+                volume,
+                block,
+                deadline,
+            } => {
+                self.request_zeroing(id, (volume, block), deadline);
+                None
+            }
             C::Verify {
                 repair,
                 bytes_per_second,

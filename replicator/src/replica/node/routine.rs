@@ -7,7 +7,6 @@
 use super::Replica;
 use super::role::Role;
 use crate::event::Event;
-use crate::io::Input;
 use crate::memory::Memory;
 use crate::replica::common::peer::{Feed, Peer};
 use crate::replica::replication::leader::ANNOUNCE_COMMIT_NS;
@@ -53,12 +52,10 @@ impl<M: Memory> Replica<M> {
     #[inline]
     pub(super) fn is_routine_event(&self, event: &Event<'_, M::Buffer>) -> bool {
         match event {
-            Event::TimeOfDay(_)
-            | Event::WriterRequest { .. }
-            | Event::Io(Input::Client { .. } | Input::BatchSent { .. }) => true,
+            Event::TimeOfDay(_) | Event::Client { .. } | Event::BatchSent { .. } => true,
             // `on_disk_done` knows the operation's purpose, and judges that.
-            Event::Io(Input::DiskDone { result, .. }) => result.is_ok(),
-            Event::Io(Input::Frame { conn, frame, .. }) => match frame {
+            Event::DiskDone { result, .. } => result.is_ok(),
+            Event::Frame { conn, frame, .. } => match frame {
                 Frame::Ping | Frame::Ack { .. } | Frame::HeartbeatAck { .. } => true,
                 Frame::Append { epoch, .. } => {
                     let upstream = self.role.upstream();

@@ -7,16 +7,10 @@ use crate::meta::bookmark::Bookmark;
 use crate::replica::clients::write_leases::Taking;
 use crate::replica::common::condition::Action;
 use crate::types::*;
-use crate::undo::driver::{UndoOp, UndoView};
+use crate::undo::driver::UndoView;
 use crate::write_lease::{Claim, TakeRefusal};
 
 impl<M: Memory> Replica<M> {
-    /// Returns the next operation on the undo file. The driver takes all of them after each turn,
-    /// and answers each with one [`DiskDone`](crate::io::Input::DiskDone).
-    pub fn poll_undo(&mut self) -> Option<(Ticket, UndoOp<M::Buffer>)> {
-        self.disk.next_undo_op()
-    }
-
     /// The state of the undo file.
     #[must_use]
     pub fn undo(&self) -> UndoView {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::disk::tests::rig::{Bytes, Heap};
+use crate::event::Event;
 use crate::journal::testing::{HISTORY, UUID, config};
 use crate::memory::Buffer;
 use crate::meta::config::ConfigAt;
@@ -83,7 +84,7 @@ impl Bench {
     }
 
     fn connect(&mut self) {
-        self.turn(Input::PeerUp {
+        self.turn(Event::PeerUp {
             conn: CONN,
             peer: PRIMARY,
         });
@@ -95,7 +96,7 @@ impl Bench {
         self.sent.clear();
     }
 
-    fn turn(&mut self, input: Input<'_, Bytes>) {
+    fn turn(&mut self, input: Event<'_, Bytes>) {
         self.now = self.now.after(1000);
         self.replica.on_event(self.now, input);
         self.replica.end_turn(self.now);
@@ -114,7 +115,7 @@ impl Bench {
     }
 
     fn receive(&mut self, frame: Frame) {
-        self.turn(Input::Frame {
+        self.turn(Event::Frame {
             conn: CONN,
             frame,
             batch: None,
@@ -127,7 +128,7 @@ impl Bench {
             let (ticket, offset, block) = self.writes.remove(0);
             let at = usize::try_from(offset).unwrap();
             self.meta.0[at..at + BLOCK_BYTES].copy_from_slice(block.bytes());
-            self.turn(Input::DiskDone {
+            self.turn(Event::DiskDone {
                 ticket,
                 result: Ok(()),
             });
@@ -245,7 +246,7 @@ fn frames_that_are_not_for_this_witness_are_refused() {
     let mut b = Bench::new();
     b.receive(Frame::Config(Box::new(stranger)));
     b.connect();
-    b.turn(Input::Frame {
+    b.turn(Event::Frame {
         conn: CONN,
         frame: Frame::Append {
             epoch: Epoch(4),

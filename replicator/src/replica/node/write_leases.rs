@@ -148,15 +148,6 @@ impl<M: Memory> Replica<M> {
         self.clients.accepts(writer, op)
     }
 
-    /// Returns the next order about a writer. The driver takes all of them after
-    /// [`Self::end_turn`], before it calls [`Self::poll`].
-    ///
-    /// A closed writer's reads and admitted writes still get replies, which the driver discards.
-    /// [`DropClients`](crate::io::Output::DropClients) closes all writers without any event.
-    pub fn poll_writers(&mut self) -> Option<WriterEvent> {
-        self.clients.next_writer_event()
-    }
-
     /// The committed lease of each volume, by slot.
     #[must_use]
     pub fn write_leases(&self) -> [Option<LeaseView>; VOLUMES_MAX] {

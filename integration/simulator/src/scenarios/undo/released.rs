@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::process::Command;
 
 use replicator::event::Event;
-use replicator::io::{AdminCommand, ClientOp, Input, Output, WriteData};
+use replicator::io::{AdminCommand, ClientOp, Output, WriteData};
 use replicator::memory::Buffer;
 use replicator::meta::bookmark::UnixMs;
 use replicator::recover::recover;
@@ -175,7 +175,7 @@ impl<'a> Host<'a> {
     fn run(
         &mut self,
         core: &mut Replica<SimMemory>,
-        input: Input<'_, SimBuffer>,
+        input: Event<'_, SimBuffer>,
     ) -> Result<(), PowerCut> {
         core.on_event(self.now, input);
         let end = self.now.after(15 * SECOND);
@@ -189,15 +189,16 @@ impl<'a> Host<'a> {
                         self.launch(flight);
                     }
                     Output::AdminReply { result, .. } => result.unwrap(),
+                    Output::Undo { ticket, op } => {
+                        if let UndoOp::Write { buffer, .. } = &op {
+                            check_format(&self.disks, buffer.bytes());
+                            self.sharing_chunks +=
+                                u64::from(buffer.bytes().starts_with(b"RPLUNDOC\x02"));
+                        }
+                        self.launch(Flight::on_undo(ticket, op, &self.disks, 0));
+                    }
                     _ => {}
                 }
-            }
-            while let Some((ticket, op)) = core.poll_undo() {
-                if let UndoOp::Write { buffer, .. } = &op {
-                    check_format(&self.disks, buffer.bytes());
-                    self.sharing_chunks += u64::from(buffer.bytes().starts_with(b"RPLUNDOC\x02"));
-                }
-                self.launch(Flight::on_undo(ticket, op, &self.disks, 0));
             }
             let ids = Vec::from_iter(self.io.flights.keys().copied());
             if ids.is_empty() {
@@ -211,7 +212,7 @@ impl<'a> Host<'a> {
                 .complete(id, &mut self.disks, &mut self.rng)
                 .unwrap();
             let (ticket, result) = (done.ticket, done.result);
-            core.on_event(self.now, Input::DiskDone { ticket, result });
+            core.on_event(self.now, Event::DiskDone { ticket, result });
         }
         Ok(())
     }
@@ -231,7 +232,8 @@ impl<'a> Host<'a> {
         };
         self.run(
             core,
-            Input::Client {
+            Event::Client {
+                writer: None,
                 req: ReqId(seq.0),
                 op,
             },
@@ -241,7 +243,7 @@ impl<'a> Host<'a> {
     /// Starts this version, and raises the feature level between writes.
     fn upgrade(&mut self) -> Result<(), PowerCut> {
         let (core, deadline) = (&mut self.start(), self.now.after(100 * SECOND));
-        let admin = |command| Input::Admin {
+        let admin = |command| Event::Admin {
             id: AdminId(1),
             command,
         };

@@ -2,7 +2,6 @@
 //! node can serve.
 
 use replicator::event::{Event, Stall};
-use replicator::io::Input;
 
 use super::{Core, Runner, Server};
 use crate::reactor::engine::InWork;
@@ -17,7 +16,7 @@ impl<C: Core> Server<C> {
         let hang = watch.silent_for_nanos() >= limit;
         if hang != self.disks_hang {
             self.disks_hang = hang;
-            self.engine.input(Input::DisksHang(hang));
+            self.engine.deliver(Event::DisksHang(hang));
         }
         let stall = if hang && self.are_clients_stuck() {
             Stall::BlocksClients

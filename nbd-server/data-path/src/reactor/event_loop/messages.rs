@@ -7,7 +7,7 @@ use replicator::wire::numbers::Numbers;
 use replicator::write_lease::{TakeRefusal, WriterId};
 
 use super::*;
-use crate::channel::{Admission, AnswerSender, Command};
+use crate::channel::{Admission, AnswerSender};
 use crate::reactor::access::Decision;
 
 impl<C: Core> Server<C> {
@@ -23,7 +23,7 @@ impl<C: Core> Server<C> {
                 }
                 Err(TryRecvError::Disconnected) if self.stop.is_none() => {
                     let (answer, _) = tokio::sync::oneshot::channel();
-                    return self.run_command(AdminCommand::Drain.into(), answer);
+                    return self.run_command(AdminCommand::ShutDown, answer);
                 }
                 Err(_) => return,
             }
@@ -83,7 +83,7 @@ impl<C: Core> Server<C> {
                 peer,
                 level,
                 numbers,
-            } => self.engine.input(Input::PeerKnows {
+            } => self.engine.deliver(CoreEvent::PeerKnows {
                 peer,
                 level,
                 numbers,
@@ -95,8 +95,9 @@ impl<C: Core> Server<C> {
             } => {
                 self.disk_timeout_nanos = u64::from(disk_timeout_ms) * 1_000_000;
                 self.disks.set_timeout(self.disk_timeout_nanos);
-                self.engine.input(Input::Config { config, gone });
+                self.engine.deliver(CoreEvent::Config { config, gone });
             }
+            ToData::DropClients => self.drop_clients(),
             ToData::Command { command, answer } => self.run_command(command, answer),
             ToData::CheckClaim {
                 volume,
@@ -220,12 +221,12 @@ impl<C: Core> Server<C> {
             .peer(usize::from(node.0))
             .connections
             .add(1);
-        self.engine.input(Input::PeerKnows {
+        self.engine.deliver(CoreEvent::PeerKnows {
             peer: node,
             level,
             numbers,
         });
-        self.engine.input(Input::PeerUp { conn, peer: node });
+        self.engine.deliver(CoreEvent::PeerUp { conn, peer: node });
         self.wake_peer(key);
     }
 
@@ -235,68 +236,25 @@ impl<C: Core> Server<C> {
         known.is_some_and(|(id, v)| bytes < v.bytes && self.nbd_clients[usize::from(id.0)] > 0)
     }
 
-    fn run_command(&mut self, command: Command, answer: AnswerSender) {
+    fn run_command(&mut self, command: AdminCommand, answer: AnswerSender) {
         if let Err(refusal) = self.check_command(command) {
             return self.commands.answer(answer, Err(refusal));
         }
         let (id, now) = (self.commands.open(answer), self.engine.now);
-        if let Command::Core(AdminCommand::Drain) | Command::DrainForRestart = command {
+        if let AdminCommand::Drain | AdminCommand::ShutDown = command {
             self.drop_clients();
             let (deadline, done) = (now.after(STOP_NANOS_MAX), false);
             self.stop.get_or_insert(Stop { id, deadline, done });
         }
-        let admin = |command| CoreEvent::Io(Input::Admin { id, command });
-        let event = match command {
-            Command::DropClients => {
-                self.drop_clients();
-                return self.commands.answered(id, Ok(()));
-            }
-            Command::Core(AdminCommand::Drain) => CoreEvent::ShutDown(id),
-            Command::Core(command) => admin(command),
-            Command::ForcedDemote => admin(AdminCommand::Demote),
-            Command::DrainForRestart => admin(AdminCommand::Drain),
-            Command::ReleaseLease { claim, deadline } => CoreEvent::ReleaseLease {
-                id,
-                claim,
-                deadline,
-            },
-            Command::Reserve {
-                duration_ms,
-                deadline,
-            } => CoreEvent::Reserve {
-                id,
-                duration_ms,
-                deadline,
-            },
-            Command::RepairBlock { volume, block } => CoreEvent::BadBlock { id, volume, block },
-            Command::ZeroLostBlock {
-                volume,
-                block,
-                deadline,
-            } => CoreEvent::ZeroLostBlock {
-                id,
-                volume,
-                block,
-                deadline,
-            },
-            Command::Bookmark { name, deadline } => CoreEvent::Bookmark { id, name, deadline },
-            Command::RestoreVote => CoreEvent::RestoreVote(id),
-            Command::OverruleWitness => CoreEvent::OverruleWitness(id),
-        };
-        if !self.engine.deliver(event) {
-            self.commands.cancel(id);
-        }
+        self.engine.deliver(CoreEvent::Admin { id, command });
     }
 
     /// Refuses a command for the reasons that the core cannot see: attached clients, a hung disk,
     /// or a stop in progress.
-    fn check_command(&mut self, command: Command) -> Result<(), AdminError> {
-        if self.stop.is_some() && command != Command::Core(AdminCommand::Drain) {
+    fn check_command(&mut self, command: AdminCommand) -> Result<(), AdminError> {
+        if self.stop.is_some() && command != AdminCommand::ShutDown {
             return Err(AdminError::new(ExitCode::Failed, "this node is stopping"));
         }
-        let Command::Core(command) = command else {
-            return Ok(());
-        };
         let in_use = |text: &str| Err(AdminError::new(ExitCode::InUse, text));
         if let AdminCommand::Resize { volume, .. } | AdminCommand::RemoveVolume { volume, .. } =
             command

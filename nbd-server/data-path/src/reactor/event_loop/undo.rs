@@ -126,13 +126,6 @@ impl<C: Core> Server<C> {
         self.engine.deliver(CoreEvent::Undo(change));
     }
 
-    pub(super) fn start_undo_ops(&mut self) {
-        while let Some((ticket, op)) = self.engine.core.replica().and_then(|r| r.poll_undo()) {
-            self.disks
-                .start_undo(&mut self.engine.ring, self.engine.now, ticket, op);
-        }
-    }
-
     pub(super) fn undo_view(&mut self) -> UndoView {
         match self
             .engine

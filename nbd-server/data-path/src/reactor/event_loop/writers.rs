@@ -198,23 +198,21 @@ impl<C: Core> Server<C> {
         }
     }
 
-    /// Closes the connections that the core has superseded, and frees their dropped requests.
-    pub(super) fn handle_writer_events(&mut self) {
-        while let Some(event) = self.engine.core.replica().and_then(|r| r.poll_writers()) {
-            match event {
-                WriterEvent::Close(writer) => {
-                    for slot in &mut self.writers.opened {
-                        slot.take_if(|(_, opened)| *opened == writer);
-                    }
-                    if let Some(key) = self.clients.find(|c| c.writer() == Some(writer)) {
-                        self.supersede(key);
-                    }
+    /// Closes a connection that the core has superseded, or frees its dropped request.
+    pub(super) fn on_writer_event(&mut self, event: WriterEvent) {
+        match event {
+            WriterEvent::Close(writer) => {
+                for slot in &mut self.writers.opened {
+                    slot.take_if(|(_, opened)| *opened == writer);
                 }
-                WriterEvent::Dropped(req) => {
-                    if let Some(work) = self.engine.answered(req) {
-                        self.engine.reads.give_back(work.asked.blocks);
-                        self.supersede(work.asked.client);
-                    }
+                if let Some(key) = self.clients.find(|c| c.writer() == Some(writer)) {
+                    self.supersede(key);
+                }
+            }
+            WriterEvent::Dropped(req) => {
+                if let Some(work) = self.engine.answered(req) {
+                    self.engine.reads.give_back(work.asked.blocks);
+                    self.supersede(work.asked.client);
                 }
             }
         }

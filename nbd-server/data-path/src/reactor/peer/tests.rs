@@ -26,8 +26,8 @@ struct RecordingCore {
 }
 
 impl Core for RecordingCore {
-    fn handle(&mut self, _: Time, input: Input<'_, PoolBuffer>) {
-        if let Input::Frame { frame, batch, .. } = input {
+    fn handle(&mut self, _: Time, input: Event<'_, PoolBuffer>) {
+        if let Event::Frame { frame, batch, .. } = input {
             self.frames.push((frame, batch));
         }
     }

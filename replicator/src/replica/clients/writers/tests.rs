@@ -124,13 +124,12 @@ impl Node {
             length: 4096,
             data: WriteData::Borrowed(&[1; BLOCK_BYTES]),
         };
+        let is_accepted = writer.is_none_or(|writer| self.clients.accepts(writer, &op));
         self.with(|clients, cx| match writer {
             Some(writer) => clients.submit_as(cx, writer, ReqId(block), op),
-            None => {
-                clients.submit(cx, Origin::Plain, ReqId(block), op);
-                true
-            }
-        })
+            None => clients.submit(cx, Origin::Plain, ReqId(block), op),
+        });
+        is_accepted
     }
 
     fn events(&mut self) -> Vec<WriterEvent> {
