@@ -273,7 +273,7 @@ fn run_node(
         let node = &core_config.nodes[me];
         open_core(ground, replica_config, &core_config, node, &advice)
     });
-    let data = launch::start_replica(params, standby, open).map_err(Failure::failed)?;
+    let data = launch::start(params, standby, open).map_err(Failure::failed)?;
     // Only now is it certain that `data_dir` belongs to this node.
     node.record_undo();
     let ready = || {

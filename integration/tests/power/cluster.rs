@@ -147,20 +147,24 @@ impl Node {
             control: data_end,
             recorder: Recorder::create(&tape(dir, me)).expect("a new file"),
         };
-        let thread = start(params, None, move |mut ground| {
-            let journal = ground.journal.as_mut().expect("it has a journal");
-            let sums = ground.sums.as_mut().expect("it has checksums");
-            let recovered = recover(&mut ground.meta, journal, sums, &config);
-            let recovered = recovered.map_err(|error| error.to_string())?;
-            let seed = [me as u8; 32];
-            Ok(Replica::open(
-                config,
-                recovered,
-                ground.pool,
-                ground.now,
-                seed,
-            ))
-        });
+        let thread = start(
+            params,
+            None,
+            Box::new(move |mut ground| {
+                let journal = ground.journal.as_mut().expect("it has a journal");
+                let sums = ground.sums.as_mut().expect("it has checksums");
+                let recovered = recover(&mut ground.meta, journal, sums, &config);
+                let recovered = recovered.map_err(|error| error.to_string())?;
+                let seed = [me as u8; 32];
+                Ok(Replica::open(
+                    config,
+                    recovered,
+                    ground.pool,
+                    ground.now,
+                    seed,
+                ))
+            }),
+        );
         Self {
             handle: control_end.data,
             _events: control_end.from_data,

@@ -21,7 +21,7 @@ use replicator::types::NodeId;
 use replicator::undo::driver::UndoView;
 use replicator::view::{ConnectionState, Health, PeerView};
 
-use crate::support::{Behaviour, Node, VOLUME_BYTES};
+use crate::support::{Node, REQUESTS_MAX, VOLUME_BYTES};
 
 /// Serializes the tests, because they share the allocation counter.
 static SERIAL: Mutex<()> = Mutex::new(());
@@ -47,11 +47,7 @@ fn fewest_allocations(mut round: impl FnMut()) -> u64 {
 #[test]
 fn requests_allocate_nothing() {
     let _one_at_a_time = SERIAL.lock().expect("no other test failed");
-    let behaviour = Behaviour {
-        requests_max: 256,
-        ..Behaviour::default()
-    };
-    let node = Node::start(behaviour, count_this_thread);
+    let node = Node::serving_with(REQUESTS_MAX, count_this_thread);
     work_without_allocating(&node);
     work_in_chunks_without_allocating(&node);
     node.stop();
@@ -103,11 +99,11 @@ fn work_in_chunks_without_allocating(node: &Node) {
     assert_eq!(during, 0, "allocations of 960 requests");
 }
 
-/// Covers the real core, journal and stores on the Primary and on both Secondaries.
+/// Covers the Primary and both Secondaries.
 #[test]
 fn replicated_requests_allocate_nothing() {
     let _one_at_a_time = SERIAL.lock().expect("no other test failed");
-    let nodes = [0, 1, 2].map(|me| Node::real(3, me, count_this_thread));
+    let nodes = [0, 1, 2].map(|me| Node::start(3, me, count_this_thread));
     for (a, b) in [(0, 1), (0, 2), (1, 2)] {
         let id = |n: usize| NodeId(n as u8);
         nodes[a].join(id(a), &nodes[b], id(b));
@@ -128,7 +124,7 @@ fn replicated_requests_allocate_nothing() {
 fn saving_old_blocks_allocates_nothing() {
     let _one_at_a_time = SERIAL.lock().expect("no other test failed");
     let dir = tempfile::tempdir().expect("made");
-    let node = Node::real(1, 0, count_this_thread);
+    let node = Node::start(1, 0, count_this_thread);
     let deadline = crate::support::deadline();
     node.command(AdminCommand::Promote { deadline })
         .expect("it is alone");
@@ -179,7 +175,7 @@ fn requests_under_a_write_lease_allocate_nothing() {
 #[test]
 fn requests_without_a_peer_allocate_nothing() {
     let _one_at_a_time = SERIAL.lock().expect("no other test failed");
-    let [a, b, c] = [0, 1, 2].map(|me| Node::real(3, me, count_this_thread));
+    let [a, b, c] = [0, 1, 2].map(|me| Node::start(3, me, count_this_thread));
     a.join(NodeId(0), &b, NodeId(1));
     a.join(NodeId(0), &c, NodeId(2));
     let promote = AdminCommand::Promote {

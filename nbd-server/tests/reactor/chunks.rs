@@ -7,7 +7,7 @@ use data_path::nbd::protocol::CommandFlags;
 use data_path::nbd::wire::request;
 use data_path::nbd::{Cookie, Headers, Terms};
 
-use crate::support::{Behaviour, Node, VOLUME_BYTES};
+use crate::support::{Node, VOLUME_BYTES};
 
 const READ: u16 = 0;
 const WRITE: u16 = 1;
@@ -19,13 +19,6 @@ const STRUCTURED: Terms = Terms {
     allocation: true,
     read_only: false,
 };
-
-fn normal() -> Behaviour {
-    Behaviour {
-        requests_max: 256,
-        ..Behaviour::default()
-    }
-}
 
 fn header(command: u16, cookie: u64, offset: u64, len: u64) -> [u8; 28] {
     let len = u32::try_from(len).unwrap();
@@ -108,7 +101,7 @@ fn status(socket: &mut UnixStream, offset: u64, len: u64) -> Vec<(u64, u64)> {
 
 #[test]
 fn reads_of_any_size_come_in_chunks() {
-    let node = Node::start(normal(), || {});
+    let node = Node::serving();
     let mut socket = node.client_on(STRUCTURED, Vec::new());
     let mut model = vec![0; VOLUME_BYTES as usize];
     for (at, len) in [
@@ -135,24 +128,21 @@ fn reads_of_any_size_come_in_chunks() {
         );
     }
     drop(socket);
-    let snapshot = node.wait_for(|snapshot| snapshot.nbd_clients[0] == 0);
-    assert!(snapshot.memory_used_bytes < 4 * MIB, "all was given back");
+    node.wait_for(|snapshot| snapshot.nbd_clients[0] == 0);
+    node.await_free_memory();
     node.stop();
 }
 
 #[test]
 fn a_read_that_fails_in_any_piece_leaves_the_connection_usable() {
     for bad in [0, MIB, 4 * MIB] {
-        let behaviour = Behaviour {
-            bad_read: Some(bad),
-            ..normal()
-        };
-        let node = Node::start(behaviour, || {});
+        let node = Node::serving();
         let mut socket = node.client_on(STRUCTURED, Vec::new());
-        write(&mut socket, 0, &vec![3; 5 * MIB as usize]);
+        write(&mut socket, 0, &vec![3; 6 * MIB as usize]);
+        node.damage(bad);
         for _ in 0..20 {
             assert_eq!(read(&mut socket, 0, 5 * MIB), Err(5));
-            assert_eq!(read(&mut socket, 1, 1000), Ok(vec![3; 1000]));
+            assert_eq!(read(&mut socket, 5 * MIB + 1, 1000), Ok(vec![3; 1000]));
         }
         node.stop();
     }
@@ -160,7 +150,7 @@ fn a_read_that_fails_in_any_piece_leaves_the_connection_usable() {
 
 #[test]
 fn concurrent_block_status_requests_survive_disconnects() {
-    let node = Node::start(normal(), || {});
+    let node = Node::serving();
     let mut writer = node.client_on(STRUCTURED, Vec::new());
     write(&mut writer, 4096, &[1; 100]);
     for _ in 0..20 {

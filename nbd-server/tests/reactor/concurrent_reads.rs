@@ -10,7 +10,7 @@ use data_path::nbd::wire::request;
 use data_path::nbd::{Cookie, Headers, SIMPLE_REPLY_BYTES, Terms};
 use replicator::io::AdminCommand;
 
-use crate::support::{Behaviour, Node, VOLUME_BYTES};
+use crate::support::{Node, VOLUME_BYTES};
 
 const READ: u16 = 0;
 const WRITE: u16 = 1;
@@ -140,13 +140,8 @@ fn reads_of_any_size_are_answered_while_a_write_is_held() {
 
 #[test]
 fn replies_during_a_large_read_keep_the_stream_valid() {
-    for (headers, reversed) in KINDS.into_iter().flat_map(|h| [(h, false), (h, true)]) {
-        let behaviour = Behaviour {
-            requests_max: 256,
-            reversed,
-            ..Behaviour::default()
-        };
-        let node = Node::start(behaviour, || {});
+    for headers in KINDS {
+        let node = Node::serving();
         let mut client = PipelinedClient::new(&node, headers);
         // The first half holds data with runs of zeroes. Later writes go to the second half.
         let half = VOLUME_BYTES as usize / 2;
@@ -184,11 +179,7 @@ fn replies_during_a_large_read_keep_the_stream_valid() {
 
 #[test]
 fn a_disconnect_during_a_large_read_frees_all_its_memory() {
-    let behaviour = Behaviour {
-        requests_max: 256,
-        ..Behaviour::default()
-    };
-    let node = Node::start(behaviour, || {});
+    let node = Node::serving();
     for headers in KINDS.repeat(10) {
         let mut client = PipelinedClient::new(&node, headers);
         client.write(0, 0, &vec![1; 32 * MIB]);
@@ -201,7 +192,7 @@ fn a_disconnect_during_a_large_read_frees_all_its_memory() {
         client.socket.read_exact(&mut some).expect("a part of it");
         drop(client);
         node.wait_for(|s| s.nbd_clients[0] == 0 && s.queues.read_answers.used == 0);
-        node.wait_for(|s| s.memory_used_bytes <= 2 * MIB as u64);
+        node.await_free_memory();
     }
     node.stop();
 }

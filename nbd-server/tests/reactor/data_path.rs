@@ -1,4 +1,4 @@
-//! Tests the reactor with real sockets and files, and a fake core.
+//! Tests the reactor with real sockets and files.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -12,9 +12,8 @@ use data_path::reactor::client::JOBS_MAX;
 use repl_cluster::admin::ExitCode;
 use replicator::io::AdminCommand;
 use replicator::types::*;
-use replicator::wire::frame::{FRAME_BYTES_MAX, Frame, encode};
 
-use crate::support::{Behaviour, Node, VOLUME_BYTES};
+use crate::support::{Node, VOLUME_BYTES};
 
 const READ: u16 = 0;
 const WRITE: u16 = 1;
@@ -22,13 +21,6 @@ const DISCONNECT: u16 = 2;
 const FLUSH: u16 = 3;
 const TRIM: u16 = 4;
 const WRITE_ZEROES: u16 = 6;
-
-fn normal() -> Behaviour {
-    Behaviour {
-        requests_max: 256,
-        ..Behaviour::default()
-    }
-}
 
 fn header(command: u16, cookie: u64, offset: u64, length: usize) -> [u8; 28] {
     let length = u32::try_from(length).unwrap();
@@ -85,7 +77,7 @@ fn read(socket: &mut UnixStream, cookie: u64, offset: u64, length: usize) -> Vec
 
 #[test]
 fn written_data_is_read_back_at_any_size_and_alignment() {
-    let node = Node::start(normal(), || {});
+    let node = Node::serving();
     let mut socket = node.client();
     const MIB: usize = 1 << 20;
     let cases = [
@@ -119,13 +111,8 @@ fn written_data_is_read_back_at_any_size_and_alignment() {
 
 #[test]
 fn many_requests_at_once_are_all_answered() {
-    for (requests_max, reversed) in [(1, false), (7, true), (256, false), (256, true)] {
-        let behaviour = Behaviour {
-            requests_max,
-            reversed,
-            ..normal()
-        };
-        let node = Node::start(behaviour, || {});
+    for requests_max in [1, 7, 256] {
+        let node = Node::serving_with(requests_max, || {});
         let clients: Vec<_> = (0..4_u64)
             .map(|number| {
                 let socket = node.client();
@@ -135,8 +122,8 @@ fn many_requests_at_once_are_all_answered() {
         for client in clients {
             client.join().expect("no panic");
         }
-        // All memory is free again, except for the disks' buffer of zeroes.
-        node.wait_for(|s| s.nbd_clients[0] == 0 && s.memory_used_bytes <= 2 << 20);
+        node.wait_for(|s| s.nbd_clients[0] == 0);
+        node.await_free_memory();
         node.stop();
     }
 }
@@ -178,7 +165,7 @@ fn pipelined(socket: UnixStream, number: u64) {
 
 #[test]
 fn zeroes_flushes_and_refusals_are_answered() {
-    let node = Node::start(normal(), || {});
+    let node = Node::serving();
     let mut socket = node.client();
     write(&mut socket, 1, 0, &pattern(1, 300_000));
     for (command, offset, length) in [
@@ -212,7 +199,7 @@ fn zeroes_flushes_and_refusals_are_answered() {
 
 #[test]
 fn bytes_that_came_with_the_negotiation_are_the_first_request() {
-    let node = Node::start(normal(), || {});
+    let node = Node::serving();
     let mut leftover = header(WRITE, 1, 5, 20_000).to_vec();
     let data = pattern(3, 20_000);
     leftover.extend_from_slice(&data[..9000]);
@@ -225,7 +212,7 @@ fn bytes_that_came_with_the_negotiation_are_the_first_request() {
 
 #[test]
 fn a_request_that_arrives_byte_by_byte_is_served() {
-    let node = Node::start(normal(), || {});
+    let node = Node::serving();
     let mut socket = node.client();
     let data = pattern(9, 40);
     for byte in header(WRITE, 1, 77, data.len()).iter().chain(&data) {
@@ -240,12 +227,10 @@ fn a_request_that_arrives_byte_by_byte_is_served() {
 #[test]
 fn a_failed_read_is_an_error_or_the_end_of_the_connection() {
     const MIB: u64 = 1 << 20;
-    let behaviour = Behaviour {
-        bad_read: Some(MIB),
-        ..normal()
-    };
-    let node = Node::start(behaviour, || {});
+    let node = Node::serving();
     let mut socket = node.client();
+    write(&mut socket, 0, 0, &pattern(0, 6 << 20));
+    node.damage(MIB);
     socket.write_all(&header(READ, 1, MIB, 4096)).unwrap();
     assert_eq!(reply(&mut socket), (1, 5));
     // The first piece fails, so an error reply is still possible.
@@ -262,7 +247,7 @@ fn a_failed_read_is_an_error_or_the_end_of_the_connection() {
 
 #[test]
 fn a_demotion_drops_clients_and_rejects_new_ones() {
-    let node = Node::start(normal(), || {});
+    let node = Node::serving();
     let mut socket = node.client();
     write(&mut socket, 1, 0, &pattern(1, 100));
     let refused = node.command(AdminCommand::Demote);
@@ -281,41 +266,13 @@ fn a_demotion_drops_clients_and_rejects_new_ones() {
 }
 
 #[test]
-fn frames_and_batches_go_through_in_order() {
-    let mut node = Node::start(normal(), || {});
+fn an_invalid_frame_closes_the_connection_and_is_reported_once() {
+    let mut node = Node::start(2, 0, || {});
     let mut socket = node.peer(NodeId(1));
-    let mut sent = Vec::new();
-    for n in 0..200_u64 {
-        let blocks = [0, 1, 0, 2, 40, 512, 7][n as usize % 7];
-        let mut bytes = [0; FRAME_BYTES_MAX];
-        let frame = if blocks == 0 {
-            Frame::Ack {
-                epoch: Epoch(1),
-                seq: Seq(n),
-            }
-        } else {
-            Frame::Append {
-                epoch: Epoch(1),
-                committed: Seq(n),
-            }
-        };
-        let length = encode(&frame, blocks, &mut bytes);
-        sent.extend_from_slice(&bytes[..length]);
-        sent.extend_from_slice(&pattern(n, blocks as usize * BLOCK_BYTES));
-    }
-    let mut sender = socket.try_clone().unwrap();
-    let expected = sent.clone();
-    let sending = std::thread::spawn(move || sender.write_all(&sent).unwrap());
-    let mut echoed = vec![0; expected.len()];
-    socket.read_exact(&mut echoed).unwrap();
-    assert!(echoed == expected);
-    sending.join().unwrap();
-    node.wait_for(|s| s.view.committed.0 == 142);
-    // An invalid frame closes the connection. The core and the control thread are each notified
-    // once.
     socket.write_all(&[7; 64]).unwrap();
-    assert_eq!(socket.read(&mut [0; 1]).unwrap(), 0);
-    node.wait_for(|s| s.view.durable.0 == 1 && s.view.admitted.0 == 1);
+    socket.read_to_end(&mut Vec::new()).unwrap();
+    // The answer follows the turn that has closed the connection.
+    node.command(AdminCommand::Demote).unwrap();
     let mut downs = 0;
     while let Ok(event) = node.events.try_recv() {
         downs +=
@@ -327,7 +284,7 @@ fn frames_and_batches_go_through_in_order() {
 
 #[test]
 fn an_idle_node_keeps_publishing_snapshots() {
-    let node = Node::start(normal(), || {});
+    let node = Node::serving();
     let first = node.handle.snapshot().at;
     let started = Instant::now();
     node.wait_for(|s| s.at.since(first) > 500_000_000);
@@ -339,7 +296,7 @@ fn an_idle_node_keeps_publishing_snapshots() {
 
 #[test]
 fn a_client_that_does_not_read_does_not_block_others() {
-    let node = Node::start(normal(), || {});
+    let node = Node::serving();
     let stuck = node.client();
     let mut sender = stuck.try_clone().unwrap();
     sender
@@ -358,7 +315,8 @@ fn a_client_that_does_not_read_does_not_block_others() {
     }
     drop((stuck, sender));
     drop(socket);
-    node.wait_for(|s| s.nbd_clients[0] == 0 && s.memory_used_bytes <= 2 << 20);
+    node.wait_for(|s| s.nbd_clients[0] == 0);
+    node.await_free_memory();
     node.stop();
 }
 

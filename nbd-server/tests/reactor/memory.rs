@@ -26,7 +26,7 @@ const READS: u64 = 64;
 
 #[test]
 fn concurrent_large_writes_all_complete() {
-    let node = Node::real(1, 0, || {});
+    let node = Node::start(1, 0, || {});
     let writes = start_stalled_writes(&node);
     finish_writes(writes);
     node.stop();
@@ -34,7 +34,7 @@ fn concurrent_large_writes_all_complete() {
 
 #[test]
 fn unread_replies_do_not_block_writes_that_have_started() {
-    let node = Node::real(1, 0, || {});
+    let node = Node::start(1, 0, || {});
     let writes = start_stalled_writes(&node);
     // This client never reads its replies.
     let mut idle = node.client();
@@ -92,7 +92,7 @@ fn finish_writes(writes: Vec<UnixStream>) {
 fn idle_clients_cannot_starve_a_working_client() {
     // Vary the read size, so that the idle clients fill their budget in one step or in many.
     for read_bytes in [LENGTH, 32 << 10, 4096] {
-        let node = Node::real(1, 0, || {});
+        let node = Node::start(1, 0, || {});
         let promote = AdminCommand::Promote {
             deadline: crate::support::deadline(),
         };

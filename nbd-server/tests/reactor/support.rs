@@ -1,6 +1,5 @@
-//! Runs a data thread for tests, with the real core or with a fake one.
+//! Runs a data thread for tests.
 
-use std::collections::VecDeque;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixStream;
@@ -12,31 +11,23 @@ use data_path::channel::{
     self, Admission, ControlEnd, DataHandle, Snapshot, Stream, ToControl, ToData,
 };
 use data_path::nbd::Terms;
-use data_path::reactor::Ground;
 use data_path::reactor::backing_files::BackingFiles;
-use data_path::reactor::engine::{self, Core};
-use data_path::reactor::holes::Cover;
-use data_path::reactor::launch::{Params, start};
-use data_path::reactor::pool::{Pool, PoolBuffer};
+use data_path::reactor::engine;
+use data_path::reactor::launch::{OpenReplica, Params, start};
 use data_path::reactor::record::Recorder;
 use data_path::reactor::ring::RingError;
 use nbd_server::control::serve;
 use repl_cluster::admin::AdminError;
 use repl_cluster::config::Config;
 use repl_cluster::node::listen::Listeners;
-use replicator::event::Event;
 use replicator::io::*;
-use replicator::memory::{Buffer, Memory, Purpose};
 use replicator::meta::config::Name;
 use replicator::meta::label::{FormatParams, format_node};
 use replicator::meta::superblock::VolumeRecord;
 use replicator::meta::volumes::Volumes;
 use replicator::recover::recover;
-use replicator::replica::Capacity;
 use replicator::store::sums;
 use replicator::types::*;
-use replicator::view::{Holds, Unapplied, View};
-use replicator::wire::frame::Frame;
 use replicator::wire::hello::FEATURE_LEVEL;
 use replicator::{AckPolicy, OnNoQuorum, Replica, ReplicaConfig};
 use tempfile::TempDir;
@@ -47,137 +38,8 @@ pub(crate) const VOLUME_BYTES: u64 = 64 << 20;
 /// The size of the journal.
 pub(crate) const JOURNAL_BYTES: u64 = 16 << 20;
 
-/// The configurable behaviour of the fake core.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Behaviour {
-    /// Reads that start at this offset fail.
-    pub(crate) bad_read: Option<u64>,
-    /// The maximum number of pending requests.
-    pub(crate) requests_max: u32,
-    /// Whether the answers of each turn are returned in reverse order.
-    pub(crate) reversed: bool,
-}
-
-/// A fake core that keeps the volume in memory. It journals each write before answering, to
-/// exercise the disk path, and echoes every frame and batch back to its peer.
-pub(crate) struct FakeCore {
-    pool: Pool,
-    volume: Vec<u8>,
-    outputs: VecDeque<Output<PoolBuffer>>,
-    replies: Vec<(ReqId, Result<Answer<PoolBuffer>, ClientError>)>,
-    journaling: VecDeque<(Ticket, ReqId)>,
-    next_ticket: u64,
-    journal_at: u64,
-    behaviour: Behaviour,
-    working: u32,
-    view: View,
-    volumes: Volumes,
-}
-
-impl FakeCore {
-    /// Creates a core with an all-zero volume.
-    pub(crate) fn new(pool: Pool, behaviour: Behaviour) -> Self {
-        Self {
-            pool,
-            volume: vec![0; VOLUME_BYTES as usize],
-            outputs: VecDeque::with_capacity(4096),
-            replies: Vec::with_capacity(4096),
-            journaling: VecDeque::with_capacity(4096),
-            next_ticket: 0,
-            journal_at: 0,
-            behaviour,
-            working: 0,
-            view: View {
-                serving: true,
-                ..View::default()
-            },
-            volumes: volumes(),
-        }
-    }
-
-    fn journal(&mut self, req: ReqId, buffer: PoolBuffer) {
-        let bytes = u64::from(buffer.blocks()) * BLOCK_BYTES_U64;
-        if self.journal_at + bytes > JOURNAL_BYTES {
-            self.journal_at = 0;
-        }
-        let mut parts = Parts::new();
-        parts.push(buffer);
-        self.next_ticket += 1;
-        let ticket = Ticket(self.next_ticket);
-        self.journaling.push_back((ticket, req));
-        self.outputs.push_back(Output::Disk {
-            ticket,
-            op: DiskOp::JournalWrite {
-                offset: self.journal_at,
-                parts,
-            },
-        });
-        self.journal_at += bytes;
-    }
-
-    fn client(&mut self, req: ReqId, op: ClientOp<'_, PoolBuffer>) {
-        self.working += 1;
-        assert!(
-            self.working <= self.behaviour.requests_max,
-            "the reactor exceeded the core's request limit"
-        );
-        match op {
-            ClientOp::Read { offset, length, .. } => {
-                assert!(length <= READ_BYTES_MAX);
-                if self.behaviour.bad_read == Some(offset) {
-                    self.replies.push((req, Err(ClientError::Io)));
-                    return;
-                }
-                let start = (offset % BLOCK_BYTES_U64) as usize;
-                let length = length as usize;
-                let blocks = (start + length).div_ceil(BLOCK_BYTES) as u32;
-                let mut buffer = self
-                    .pool
-                    .alloc(Purpose::Client, blocks)
-                    .expect("the budget keeps memory for reads");
-                buffer.bytes_mut()[start..start + length]
-                    .copy_from_slice(&self.volume[offset as usize..][..length]);
-                let data = Answer::Data {
-                    buffer,
-                    start,
-                    length,
-                };
-                self.replies.push((req, Ok(data)));
-            }
-            ClientOp::Write {
-                offset,
-                length,
-                data,
-                ..
-            } => {
-                assert!(length <= WRITE_BYTES_MAX);
-                let range = offset as usize..offset as usize + length as usize;
-                let buffer = match data {
-                    WriteData::Borrowed(bytes) => {
-                        assert_eq!(bytes.len(), length as usize);
-                        self.volume[range].copy_from_slice(bytes);
-                        self.pool.alloc(Purpose::Core, 2)
-                    }
-                    WriteData::Owned(buffer) => {
-                        let start = BLOCK_BYTES + offset as usize % BLOCK_BYTES;
-                        let end = (start + length as usize).next_multiple_of(BLOCK_BYTES);
-                        assert_eq!(buffer.bytes().len(), end);
-                        self.volume[range]
-                            .copy_from_slice(&buffer.bytes()[start..start + length as usize]);
-                        Some(buffer)
-                    }
-                };
-                self.journal(req, buffer.expect("a small write needs two blocks"));
-            }
-            ClientOp::Zero { offset, length, .. } => {
-                assert!(length <= ZERO_BYTES_MAX);
-                self.volume[offset as usize..(offset + length) as usize].fill(0);
-                self.replies.push((req, Ok(Answer::Done)));
-            }
-            ClientOp::Flush => self.replies.push((req, Ok(Answer::Done))),
-        }
-    }
-}
+/// The number of requests that a node accepts at once, unless a test sets it.
+pub(crate) const REQUESTS_MAX: u32 = 256;
 
 /// Returns a table with the only volume.
 fn volumes() -> Volumes {
@@ -186,100 +48,6 @@ fn volumes() -> Volumes {
         bytes: VOLUME_BYTES,
     })
     .collect()
-}
-
-impl Core for FakeCore {
-    fn volumes(&self) -> &Volumes {
-        &self.volumes
-    }
-
-    fn handle(&mut self, _now: Time, input: Event<'_, PoolBuffer>) {
-        match input {
-            Event::Client { req, op, .. } => self.client(req, op),
-            Event::DiskDone { ticket, result } => {
-                let at = self.journaling.iter().position(|(t, _)| *t == ticket);
-                let (_, req) = self
-                    .journaling
-                    .remove(at.expect("each ticket completes once"))
-                    .expect("found");
-                let answer = result.map(|()| Answer::Done).map_err(|_| ClientError::Io);
-                self.replies.push((req, answer));
-            }
-            // The reactor itself generates pings while a large batch arrives, so do not echo them.
-            Event::Frame {
-                frame: Frame::Ping, ..
-            } => {}
-            Event::Frame { conn, frame, batch } => {
-                self.outputs.push_back(Output::Send { conn, frame, batch });
-            }
-            Event::BatchSent { .. } => self.view.committed.0 += 1,
-            Event::PeerUp { .. } => self.view.admitted.0 += 1,
-            Event::PeerDown { .. } => self.view.durable.0 += 1,
-            Event::DisksHang(hang) => self.view.disks_hang = hang,
-            Event::Admin { id, command } => {
-                if command == AdminCommand::ForcedDemote {
-                    self.outputs.push_back(Output::DropClients);
-                    self.working = 0;
-                    self.journaling.clear();
-                    self.replies.clear();
-                    self.view.serving = false;
-                }
-                let result = Ok(());
-                self.outputs.push_back(Output::AdminReply { id, result });
-            }
-            _ => {}
-        }
-    }
-
-    fn end_turn(&mut self, _now: Time) {
-        if self.behaviour.reversed {
-            self.replies.reverse();
-        }
-        for (req, result) in self.replies.drain(..) {
-            self.working -= 1;
-            self.outputs.push_back(Output::Reply { req, result });
-        }
-    }
-
-    fn poll(&mut self) -> Option<Output<PoolBuffer>> {
-        self.outputs.pop_front()
-    }
-
-    fn poll_timeout(&self) -> Option<Time> {
-        None
-    }
-
-    fn capacity(&self) -> Capacity {
-        Capacity {
-            requests: self.behaviour.requests_max - self.working,
-        }
-    }
-
-    fn memory_mut(&mut self) -> &mut Pool {
-        &mut self.pool
-    }
-
-    fn view(&self) -> View {
-        self.view.clone()
-    }
-
-    fn unapplied(&self, _: VolumeId, (offset, len): (u64, u64), into: &mut Cover) {
-        // Nothing is ever applied to the store, so every non-zero block is unapplied.
-        let end = (offset + len).div_ceil(BLOCK_BYTES_U64);
-        for start in offset / BLOCK_BYTES_U64..end {
-            let at = start as usize * BLOCK_BYTES;
-            let is_data = self.volume[at..at + BLOCK_BYTES].iter().any(|&b| b != 0);
-            if is_data && !into.is_full() {
-                let holds = Holds::Anything;
-                let blocks = 1;
-                into.push(Unapplied {
-                    start,
-                    blocks,
-                    holds,
-                });
-            }
-        }
-    }
 }
 
 pub(crate) fn write_file(dir: &TempDir, name: &str, bytes: u64, start: &[u8]) {
@@ -312,33 +80,33 @@ pub(crate) struct Node {
     pub(crate) handle: DataHandle,
     pub(crate) events: mpsc::UnboundedReceiver<ToControl>,
     thread: Option<JoinHandle<Result<(), RingError>>>,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 impl Node {
-    /// Starts a node with the fake core. `on_start` runs on the data thread.
-    pub(crate) fn start(behaviour: Behaviour, on_start: impl FnOnce() + Send + 'static) -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
-        write_file(&dir, "journal", JOURNAL_BYTES, &[0; BLOCK_BYTES]);
-        write_file(&dir, "meta", 1 << 20, &[0; BLOCK_BYTES]);
-        Self::spawn(
-            dir,
-            behaviour.requests_max,
-            |end| end.from_data,
-            move |ground| {
-                let core = FakeCore::new(ground.pool, behaviour);
-                on_start();
-                Ok(core)
-            },
-        )
+    /// Starts a single node as Primary, which accepts `requests_max` requests at once.
+    pub(crate) fn serving_with(
+        requests_max: u32,
+        on_start: impl FnOnce() + Send + 'static,
+    ) -> Self {
+        let node = Self::launch((1, 0), requests_max, on_start, |end| end.from_data);
+        let deadline = deadline();
+        node.command(AdminCommand::Promote { deadline })
+            .expect("a single node can be promoted");
+        node
     }
 
-    /// Creates and starts node `me` of a resource with `nodes` nodes, using the real core.
-    pub(crate) fn real(nodes: u8, me: u8, on_start: impl FnOnce() + Send + 'static) -> Self {
-        Self::real_with(nodes, me, on_start, |end| end.from_data)
+    /// Starts a single node as Primary.
+    pub(crate) fn serving() -> Self {
+        Self::serving_with(REQUESTS_MAX, || {})
     }
 
-    /// Starts a single real node with a control thread, whose sockets are in `run_dir`.
+    /// Creates and starts node `me` of a resource with `nodes` nodes. `on_start` runs on the data thread.
+    pub(crate) fn start(nodes: u8, me: u8, on_start: impl FnOnce() + Send + 'static) -> Self {
+        Self::launch((nodes, me), REQUESTS_MAX, on_start, |end| end.from_data)
+    }
+
+    /// Starts a single node with a control thread, whose sockets are in `run_dir`.
     pub(crate) fn with_sockets(run_dir: &Path, on_start: impl FnOnce() + Send + 'static) -> Self {
         let text = format!(
             "resource = \"test\"\nvolume = [{{ name = \"volume\", size = {VOLUME_BYTES} }}]\n\
@@ -348,16 +116,16 @@ impl Node {
         let mut config = Config::parse(Path::new("test.toml"), &text).expect("a config");
         config.nodes[0].address.set_port(0);
         let listeners = Listeners::bind(&config.nodes[0]).expect("bound");
-        Self::real_with(1, 0, on_start, |end| {
+        Self::launch((1, 0), REQUESTS_MAX, on_start, |end| {
             // The control thread ends with the data thread.
             std::thread::spawn(move || serve(None, config.into(), 0, None, listeners, end, || ()));
             mpsc::unbounded_channel().1
         })
     }
 
-    fn real_with(
-        nodes: u8,
-        me: u8,
+    fn launch(
+        (nodes, me): (u8, u8),
+        requests_max: u32,
         on_start: impl FnOnce() + Send + 'static,
         control: impl FnOnce(ControlEnd) -> mpsc::UnboundedReceiver<ToControl>,
     ) -> Self {
@@ -375,7 +143,6 @@ impl Node {
         let dir = tempfile::tempdir().expect("a directory");
         write_file(&dir, "journal", JOURNAL_BYTES, &label);
         write_file(&dir, "meta", meta.len() as u64, &meta);
-        let requests_max = 256;
         let config = ReplicaConfig {
             resource: name("test"),
             nodes: (0..nodes).map(node_name).collect(),
@@ -389,27 +156,46 @@ impl Node {
             without_room: replicator::WithoutRoom::Wait,
             level_min: replicator::wire::hello::LEVEL_MIN,
         };
-        Self::spawn(dir, requests_max, control, move |mut ground| {
-            let journal = ground.journal.as_mut().ok_or("no journal")?;
-            let sums = ground.sums.as_mut().ok_or("no checksums")?;
-            let recovered = recover(&mut ground.meta, journal, sums, &config)
-                .map_err(|error| error.to_string())?;
-            let core = Replica::open(config, recovered, ground.pool, ground.now, [me; 32]);
-            on_start();
-            Ok(core)
-        })
+        Self::spawn(
+            dir,
+            requests_max,
+            control,
+            Box::new(move |mut ground| {
+                let journal = ground.journal.as_mut().ok_or("no journal")?;
+                let sums = ground.sums.as_mut().ok_or("no checksums")?;
+                let recovered = recover(&mut ground.meta, journal, sums, &config)
+                    .map_err(|error| error.to_string())?;
+                let core = Replica::open(config, recovered, ground.pool, ground.now, [me; 32]);
+                on_start();
+                Ok(core)
+            }),
+        )
     }
 
-    /// Starts a single real node as Primary, with its writes held.
+    /// Starts a single node as Primary, with its writes held.
     pub(crate) fn holding() -> Self {
-        let node = Self::real(1, 0, || {});
-        let promote = AdminCommand::Promote {
-            deadline: deadline(),
-        };
-        node.command(promote)
-            .expect("a single node can be promoted");
+        let node = Self::serving();
         node.hold();
         node
+    }
+
+    /// Applies all records, and waits until their memory is free, except for the buffer of zeroes.
+    pub(crate) fn await_free_memory(&self) {
+        self.hold();
+        self.command(AdminCommand::ResumeIo).expect("a hold");
+        self.wait_for(|snapshot| snapshot.memory_used_bytes <= 2 << 20);
+    }
+
+    /// Makes a block that was written unreadable, by changing it in the store.
+    pub(crate) fn damage(&self, offset: u64) {
+        self.hold();
+        let store = File::options()
+            .write(true)
+            .open(self.dir.path().join("store"));
+        let store = store.expect("a store");
+        store.write_all_at(b"rot", offset).expect("room");
+        store.sync_all().expect("a disk");
+        self.command(AdminCommand::ResumeIo).expect("a hold");
     }
 
     /// Holds all later writes.
@@ -420,11 +206,11 @@ impl Node {
         self.command(hold).expect("the node is Primary");
     }
 
-    fn spawn<C: Core + 'static>(
+    fn spawn(
         dir: TempDir,
         requests_max: u32,
         control: impl FnOnce(ControlEnd) -> mpsc::UnboundedReceiver<ToControl>,
-        make_core: impl FnOnce(Ground<'_>) -> Result<C, String> + Send + 'static,
+        make_core: OpenReplica,
     ) -> Self {
         let (control_end, data_end) = channel::connect().expect("an eventfd");
         let params = Params {
@@ -444,7 +230,7 @@ impl Node {
             handle: control_end.data.clone(),
             events: control(control_end),
             thread: Some(thread),
-            _dir: dir,
+            dir,
         }
     }
 
@@ -473,7 +259,7 @@ impl Node {
         self.client_on(Terms::default(), leftover)
     }
 
-    /// Connects a client with the negotiated `terms` and the early bytes `leftover`.
+    /// Connects a client with the negotiated `terms` and the first bytes `leftover`.
     pub(crate) fn client_on(&self, terms: Terms, leftover: Vec<u8>) -> UnixStream {
         let (ours, theirs) = UnixStream::pair().expect("a pair of sockets");
         ours.set_read_timeout(Some(Duration::from_secs(20)))
@@ -500,7 +286,7 @@ impl Node {
             stream: Stream::Unix(theirs),
             peer,
             numbers: Default::default(),
-            level: 1,
+            level: FEATURE_LEVEL,
             tls: None,
             leftover: Vec::new(),
         }));

@@ -28,7 +28,7 @@ use self::zeroes::Zeroes;
 use super::access::Access;
 pub use super::bounds::JOBS_MAX;
 use super::bounds::READ_AHEAD;
-use super::engine::{Asked, Core, Engine, Progress, ReadBudget};
+use super::engine::{Asked, Engine, Progress, ReadBudget};
 use super::link::{Link, LinkError, Sent};
 use super::pool::PoolBuffer;
 use super::replies::{Data, Place, Replies};
@@ -300,7 +300,7 @@ impl Client {
     }
 
     /// Starts polling for a hang-up, so that it is noticed even while no receive is in flight.
-    pub fn watch<C: Core>(&mut self, engine: &mut Engine<C>, key: u32) {
+    pub fn watch(&mut self, engine: &mut Engine, key: u32) {
         self.link.watch(&mut engine.ring, Tag::ClientEnd(key));
     }
 
@@ -310,7 +310,7 @@ impl Client {
     }
 
     /// Keeps watching a client that has only half-closed its socket.
-    pub(super) fn watch_on<C: Core>(&mut self, engine: &mut Engine<C>, key: u32) {
+    pub(super) fn watch_on(&mut self, engine: &mut Engine, key: u32) {
         if !self.hung_up && self.over.is_none() {
             let tag = Tag::ClientEnd(key);
             self.link.watch_after_half_close(&mut engine.ring, tag);
@@ -338,7 +338,7 @@ impl Client {
     }
 
     /// Handles the completion of a send.
-    pub fn sent<C: Core>(&mut self, engine: &mut Engine<C>, key: u32, result: Result<u32, Errno>) {
+    pub fn sent(&mut self, engine: &mut Engine, key: u32, result: Result<u32, Errno>) {
         if self.over.is_some() {
             // The connection is closed, so a short send is not continued.
             self.link.abandon_send();
@@ -358,7 +358,7 @@ impl Client {
     }
 
     /// Submits requests to the core until the connection is blocked or has used up its turn.
-    pub fn advance<C: Core>(&mut self, engine: &mut Engine<C>, key: u32) -> Progress {
+    pub fn advance(&mut self, engine: &mut Engine, key: u32) -> Progress {
         let mut left = REQUESTS_PER_TURN;
         while self.over.is_none() {
             let step = match self.intake {
@@ -418,7 +418,7 @@ impl Client {
     }
 
     /// Sends the replies that are ready, if no send is in flight.
-    pub fn flush<C: Core>(&mut self, engine: &mut Engine<C>, key: u32) {
+    pub fn flush(&mut self, engine: &mut Engine, key: u32) {
         self.dirty = false;
         if self.over.is_some() || self.link.is_sending() || self.replies.is_empty() {
             return;
@@ -429,7 +429,7 @@ impl Client {
         }
     }
 
-    fn next_request<C: Core>(&mut self, engine: &mut Engine<C>, key: u32) -> Result<(), Progress> {
+    fn next_request(&mut self, engine: &mut Engine, key: u32) -> Result<(), Progress> {
         if self.link.is_receiving() || self.jobs.is_full() || self.replies.is_full() {
             return Err(Progress::Waits);
         }
@@ -526,9 +526,9 @@ impl Client {
 
     /// Submits one piece to the core. `expected` holds the index of the piece, and the blocks and
     /// bytes of its answer.
-    fn submit<C: Core>(
+    fn submit(
         &mut self,
-        engine: &mut Engine<C>,
+        engine: &mut Engine,
         client: u32,
         job: u32,
         expected: (u32, u32, u32),

@@ -4,16 +4,14 @@ use std::sync::Arc;
 
 use replicator::Replica;
 use replicator::event::Event as CoreEvent;
-use replicator::io::{AdminCommand, Answer, ClientError, ClientOp, Output, READ_BYTES_MAX};
+use replicator::io::{Answer, ClientError, ClientOp, READ_BYTES_MAX};
 use replicator::memory::{Memory, Purpose};
-use replicator::meta::volumes::Volumes;
-use replicator::replica::{CLIENT_BLOCKS_MIN, Capacity, UNAPPLIED_MAX};
+use replicator::replica::{CLIENT_BLOCKS_MIN, UNAPPLIED_MAX};
 use replicator::types::*;
-use replicator::view::{Acknowledged, Diagnosis, View};
 use replicator::write_lease::WriterId;
 
 use super::CLIENTS_MAX;
-use super::holes::{Cover, Mapper};
+use super::holes::Mapper;
 use super::pool::{Pool, PoolBuffer};
 use super::record::{Event, Recorder};
 use super::ring::Ring;
@@ -23,114 +21,8 @@ use crate::channel::Usage;
 use crate::channel::meters::{Meters, RequestKind};
 pub use crate::host::clock::now;
 
-/// The state machine that the reactor drives: a [`Replica`], or a test double.
-pub trait Core {
-    /// Processes one input.
-    fn handle(&mut self, now: Time, input: CoreEvent<'_, PoolBuffer>);
-    /// Finishes a turn, after all of its inputs.
-    fn end_turn(&mut self, now: Time);
-    /// Returns the next output to perform.
-    fn poll(&mut self) -> Option<Output<PoolBuffer>>;
-    /// Returns the time at which the core needs a turn even without input.
-    fn poll_timeout(&self) -> Option<Time>;
-    /// Returns how many more requests the core accepts.
-    fn capacity(&self) -> Capacity;
-    /// Returns whether the zeroing of large ranges should wait for the stores.
-    fn should_zeroing_wait(&self) -> bool {
-        false
-    }
-    /// Returns the buffer pool.
-    fn memory_mut(&mut self) -> &mut Pool;
-    /// Returns a snapshot of the core's state.
-    fn view(&self) -> View;
-    /// Returns the health details that [`Core::view`] does not contain.
-    fn diagnosis(&self) -> Diagnosis {
-        Diagnosis::default()
-    }
-    /// Returns the admitted and acknowledged log positions, or `None` if this node is not Primary.
-    fn acknowledged(&self) -> Option<Acknowledged> {
-        None
-    }
-    /// Returns the volumes as they are applied to the stores.
-    fn volumes(&self) -> &Volumes;
-    /// Returns the checksum summary to be saved at a clean stop.
-    fn summary(&self) -> Option<Vec<u8>> {
-        None
-    }
-    /// See [`Replica::summarize`].
-    fn summarize(&mut self, _pages: usize, _start_bytes_max: u64) -> Option<Vec<u8>> {
-        None
-    }
-    /// Reports whether the last result of [`Core::summarize`] was saved durably.
-    fn summary_kept(&mut self, _is_kept: bool) {}
-    /// Returns the replica, for its write leases and reservations. A test double has none.
-    fn replica(&mut self) -> Option<&mut Replica<Pool>> {
-        None
-    }
-    /// Returns a node's name for log messages.
-    fn name_of(&self, node: NodeId) -> String {
-        format!("node {node}")
-    }
-    /// Appends to `into` the parts of `range` (offset and length in bytes) that have newer data
-    /// than the store. The parts are in ascending order, and stop when `into` is full.
-    fn unapplied(&self, volume: VolumeId, range: (u64, u64), into: &mut Cover);
-}
-
-impl Core for Replica<Pool> {
-    fn handle(&mut self, now: Time, input: CoreEvent<'_, PoolBuffer>) {
-        self.on_event(now, input);
-    }
-    fn end_turn(&mut self, now: Time) {
-        Self::end_turn(self, now);
-    }
-    fn poll(&mut self) -> Option<Output<PoolBuffer>> {
-        Self::poll(self)
-    }
-    fn poll_timeout(&self) -> Option<Time> {
-        Self::poll_timeout(self)
-    }
-    fn capacity(&self) -> Capacity {
-        Self::capacity(self)
-    }
-    fn should_zeroing_wait(&self) -> bool {
-        Self::should_zeroing_wait(self)
-    }
-    fn memory_mut(&mut self) -> &mut Pool {
-        Self::memory_mut(self)
-    }
-    fn view(&self) -> View {
-        Self::view(self)
-    }
-    fn diagnosis(&self) -> Diagnosis {
-        Self::diagnosis(self)
-    }
-    fn acknowledged(&self) -> Option<Acknowledged> {
-        Self::acknowledged(self)
-    }
-    fn volumes(&self) -> &Volumes {
-        Self::volumes(self)
-    }
-    fn summary(&self) -> Option<Vec<u8>> {
-        self.sums_summary()
-    }
-    fn summarize(&mut self, pages: usize, start_bytes_max: u64) -> Option<Vec<u8>> {
-        Self::summarize(self, pages, start_bytes_max)
-    }
-    fn summary_kept(&mut self, is_kept: bool) {
-        Self::summary_kept(self, is_kept);
-    }
-    fn replica(&mut self) -> Option<&mut Self> {
-        Some(self)
-    }
-    fn name_of(&self, node: NodeId) -> String {
-        Self::name_of(self, node)
-    }
-    fn unapplied(&self, volume: VolumeId, (offset, len): (u64, u64), into: &mut Cover) {
-        let end = (offset + len).div_ceil(BLOCK_BYTES_U64);
-        let parts = Self::unapplied(self, volume, offset / BLOCK_BYTES_U64..end);
-        into.extend(parts.take(into.remaining_capacity()));
-    }
-}
+/// The state machine that the reactor drives.
+pub type Core = Replica<Pool>;
 
 /// A request, or a piece of one, that is pending in the core.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -250,9 +142,9 @@ impl Supply {
 
 /// The state that all connections share.
 #[derive(Debug)]
-pub struct Engine<C> {
+pub struct Engine {
     /// The replication state machine.
-    pub core: C,
+    pub core: Core,
     /// The ring of the data thread.
     pub ring: Ring<Tag>,
     /// The requests that are pending in the core. The key is the request id.
@@ -271,7 +163,7 @@ pub struct Engine<C> {
     pub meters: Arc<Meters>,
 }
 
-impl<C: Core> Engine<C> {
+impl Engine {
     /// Passes an admitted request to the core, as `writer` if its connection has a claim. Returns
     /// `false`, and frees the request, if the core has closed that writer.
     #[must_use]
@@ -282,7 +174,7 @@ impl<C: Core> Engine<C> {
         op: ClientOp<'_, PoolBuffer>,
     ) -> bool {
         self.note_request(req, &op);
-        let accepts = |writer| self.core.replica().is_some_and(|r| r.accepts(writer, &op));
+        let accepts = |writer| self.core.accepts(writer, &op);
         if writer.is_none_or(accepts) {
             self.deliver(CoreEvent::Client { writer, req, op });
             return true;
@@ -293,8 +185,9 @@ impl<C: Core> Engine<C> {
         false
     }
 
-    pub fn deliver(&mut self, event: CoreEvent<'_, PoolBuffer>) {
-        self.core.handle(self.now, event);
+    /// Passes an event to the core.
+    pub(super) fn deliver(&mut self, event: CoreEvent<'_, PoolBuffer>) {
+        self.core.on_event(self.now, event);
     }
 
     fn note_request(&mut self, req: ReqId, op: &ClientOp<'_, PoolBuffer>) {

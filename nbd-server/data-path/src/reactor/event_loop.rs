@@ -57,9 +57,9 @@ const STOP_NANOS_MAX: u64 = 20_000_000_000;
 
 /// The components from which a [`Server`] is built.
 #[derive(Debug)]
-pub struct Parts<C> {
+pub struct Parts {
     /// The replication state machine.
-    pub core: C,
+    pub core: Core,
     /// A ring with no operations in flight.
     pub ring: Ring<Tag>,
     /// The node's open files.
@@ -83,8 +83,8 @@ pub struct Parts<C> {
 
 /// The data thread's state.
 #[derive(Debug)]
-pub struct Server<C> {
-    engine: Engine<C>,
+pub struct Server {
+    engine: Engine,
     disks: Disks,
     pool: Pool,
     /// The volumes as last passed to the client connections.
@@ -147,12 +147,12 @@ struct Stop {
     done: bool,
 }
 
-impl<C: Core> Server<C> {
+impl Server {
     /// Creates a server; [`Server::run`] starts it.
     ///
     /// # Errors
     /// Fails if the descriptor of the wake-up eventfd cannot be duplicated.
-    pub fn new(parts: Parts<C>) -> std::io::Result<Self> {
+    pub fn new(parts: Parts) -> std::io::Result<Self> {
         use replicator::memory::{Memory, Purpose};
         let Parts {
             core,
@@ -417,7 +417,10 @@ impl<C: Core> Server<C> {
                 if let Some(peer) = self.peers.get_mut(key) {
                     let meters = self.engine.meters.peer(usize::from(peer.node().0));
                     meters.sent_bytes.add(u64::from(result.unwrap_or(0)));
-                    peer.sent(&mut self.engine, key, result);
+                    let conn = peer.conn();
+                    for _ in 0..peer.sent(&mut self.engine.ring, key, result) {
+                        self.engine.deliver(CoreEvent::BatchSent { conn });
+                    }
                 }
             }
         }
@@ -478,7 +481,13 @@ impl<C: Core> Server<C> {
                     let Some(peer) = self.peers.get_mut(key) else {
                         continue;
                     };
-                    let progress = peer.advance(&mut self.engine, key);
+                    let engine = &mut self.engine;
+                    let progress = loop {
+                        match peer.next_event(&mut engine.ring, engine.core.memory_mut(), key) {
+                            Ok(event) => engine.deliver(event),
+                            Err(progress) => break progress,
+                        }
+                    };
                     peer.queued = matches!(progress, Progress::Starved | Progress::More);
                     progress
                 }
@@ -662,7 +671,7 @@ impl<C: Core> Server<C> {
         }
         while let Some(key) = self.dirty_peers.pop() {
             if let Some(peer) = self.peers.get_mut(key) {
-                peer.flush(&mut self.engine, key);
+                peer.flush(&mut self.engine.ring, key);
             }
         }
     }

@@ -62,11 +62,11 @@ pub struct Params {
 /// Opens the ring, the files and the pool, and calls `make_core` to recover the core from the
 /// disks. Call this on the thread that will run the returned server, because the ring belongs to
 /// the thread that creates it.
-pub fn prepare<C: Core>(
+fn prepare(
     params: Params,
     standby: Option<Arc<dyn MemorySource>>,
-    make_core: impl FnOnce(Ground<'_>) -> Result<C, String>,
-) -> Result<Server<C>, ReactorError> {
+    make_core: OpenReplica,
+) -> Result<Server, ReactorError> {
     if let Some(standby) = &standby {
         standby.free_first_pieces();
     }
@@ -176,10 +176,10 @@ fn open_side(path: &Path, needed: u64) -> Result<DirectFile, ReactorError> {
 ///
 /// # Errors
 /// The error's message names the fault and a remedy.
-pub fn start<C: Core + 'static>(
+pub fn start(
     params: Params,
     standby: Option<Arc<dyn MemorySource>>,
-    make_core: impl FnOnce(Ground<'_>) -> Result<C, String> + Send + 'static,
+    make_core: OpenReplica,
 ) -> Result<JoinHandle<Result<(), RingError>>, ReactorError> {
     let (ready, is_ready) = mpsc::channel();
     let thread = thread::Builder::new().name("data".to_owned());
@@ -204,24 +204,10 @@ pub fn start<C: Core + 'static>(
 }
 
 /// Recovers the core from the disks.
-pub type OpenReplica = Box<dyn FnOnce(Ground<'_>) -> Result<Replica<Pool>, String> + Send>;
+pub type OpenReplica = Box<dyn FnOnce(Ground<'_>) -> Result<Core, String> + Send>;
 
-/// [`start`] for the real core. This function is not generic, so the event loop and the core are
-/// compiled in this crate, which is fully optimized. The crate of `repld` is not.
-///
-/// # Errors
-/// See [`start`].
-#[inline(never)]
-pub fn start_replica(
-    params: Params,
-    standby: Option<Arc<dyn MemorySource>>,
-    open: OpenReplica,
-) -> Result<JoinHandle<Result<(), RingError>>, ReactorError> {
-    start(params, standby, open)
-}
-
-/// Scans a data node's journal and checksums. Like [`start_replica`], this function keeps generic code
-/// in this crate.
+/// Scans a data node's journal and checksums. This function is not generic, so the core is compiled
+/// in this crate, which is fully optimized. The crate of `repld` is not.
 ///
 /// # Errors
 /// See [`recover_with`].
@@ -236,7 +222,7 @@ pub fn recover_data_node(
     recover_with(summary::saved(sums_path), meta, journal, sums, config)
 }
 
-/// Opens the core, and gives it its first `events`. Like [`start_replica`], this function keeps generic
+/// Opens the core, and gives it its first `events`. Like [`recover_data_node`], this function keeps generic
 /// code in this crate.
 #[inline(never)]
 pub fn open_replica(
@@ -246,7 +232,7 @@ pub fn open_replica(
     now: Time,
     seed: [u8; 32],
     events: Vec<Event<'_, PoolBuffer>>,
-) -> Replica<Pool> {
+) -> Core {
     let mut replica = Replica::open(config, recovered, pool, now, seed);
     for event in events {
         replica.on_event(now, event);

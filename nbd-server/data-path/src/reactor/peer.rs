@@ -16,10 +16,10 @@ use replicator::wire::frame::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES, Frame, FrameError, FrameHeader, encode,
 };
 
-use super::engine::{Core, Engine, Progress};
+use super::engine::Progress;
 use super::link::{Link, LinkError, Sent};
 use super::pool::{Pool, PoolBuffer};
-use super::ring::{SEGMENTS_MAX, Segment};
+use super::ring::{Ring, SEGMENTS_MAX, Segment};
 use super::tag::Tag;
 use crate::tls::RecordError;
 
@@ -77,7 +77,7 @@ pub struct Peer {
     queue: VecDeque<(Frame, Option<PoolBuffer>)>,
     frames: PoolBuffer,
     /// The number of batches in the current send.
-    batches: u32,
+    batches: usize,
     over: Option<PeerError>,
     /// Whether the connection is in the server's runnable or parked queue.
     pub queued: bool,
@@ -183,53 +183,56 @@ impl Peer {
         }
     }
 
-    /// Passes all complete frames to the core, and submits the next receive.
-    pub fn advance<C: Core>(&mut self, engine: &mut Engine<C>, key: u32) -> Progress {
+    /// Returns the next complete frame for the core, or else why there is none. Submits the next
+    /// receive if that is needed.
+    pub fn next_event(
+        &mut self,
+        ring: &mut Ring<Tag>,
+        pool: &mut Pool,
+        key: u32,
+    ) -> Result<Event<'static, PoolBuffer>, Progress> {
         while self.over.is_none() {
             let step = match &self.intake {
-                Intake::Frames => self.next_frame(engine, key),
-                Intake::Starved(..) => self.allocate_batch(engine),
-                Intake::Batch(..) => self.next_batch(engine, key),
-                Intake::Ended => return Progress::Waits,
+                Intake::Frames => self.next_frame(ring, key),
+                Intake::Starved(..) => self.allocate_batch(pool).map(|()| None),
+                Intake::Batch(..) => self.next_batch(ring, key),
+                Intake::Ended => return Err(Progress::Waits),
             };
             match step {
-                Ok(()) => {}
-                Err(Stop::For(progress)) => return progress,
+                Ok(None) => {}
+                Ok(Some((frame, batch))) => {
+                    let conn = self.conn;
+                    return Ok(Event::Frame { conn, frame, batch });
+                }
+                Err(Stop::For(progress)) => return Err(progress),
                 Err(Stop::Broken(error)) => self.close(error.into()),
             }
         }
-        Progress::Over
+        Err(Progress::Over)
     }
 
-    fn next_frame<C: Core>(&mut self, engine: &mut Engine<C>, key: u32) -> Result<(), Stop> {
+    fn next_frame(&mut self, ring: &mut Ring<Tag>, key: u32) -> Result<Option<Received>, Stop> {
         if self.link.is_receiving() {
             return Err(Stop::For(Progress::Waits));
         }
         let received = self.link.received();
         let Some((frame, header)) = decode(received)? else {
-            self.link.receive(&mut engine.ring, Tag::PeerReceive(key));
+            self.link.receive(ring, Tag::PeerReceive(key));
             return Err(Stop::For(Progress::Waits));
         };
         self.link.consume(FRAME_HEADER_BYTES + header.body_bytes);
-        if header.batch_blocks > 0 {
-            self.intake = Intake::Starved(frame, header);
-        } else {
-            let conn = self.conn;
-            engine.deliver(Event::Frame {
-                conn,
-                frame,
-                batch: None,
-            });
+        if header.batch_blocks == 0 {
+            return Ok(Some((frame, None)));
         }
-        Ok(())
+        self.intake = Intake::Starved(frame, header);
+        Ok(None)
     }
 
-    fn allocate_batch<C: Core>(&mut self, engine: &mut Engine<C>) -> Result<(), Stop> {
+    fn allocate_batch(&mut self, pool: &mut Pool) -> Result<(), Stop> {
         let Intake::Starved(frame, header) = &self.intake else {
             return Ok(());
         };
-        let memory = engine.core.memory_mut();
-        let mut buffer = memory
+        let mut buffer = pool
             .alloc(Purpose::Peer, header.batch_blocks)
             .ok_or(Stop::For(Progress::Starved))?;
         self.link
@@ -250,12 +253,12 @@ impl Peer {
         Ok(())
     }
 
-    fn next_batch<C: Core>(&mut self, engine: &mut Engine<C>, key: u32) -> Result<(), Stop> {
+    fn next_batch(&mut self, ring: &mut Ring<Tag>, key: u32) -> Result<Option<Received>, Stop> {
         if self.link.is_receiving() {
             return Err(Stop::For(Progress::Waits));
         }
         let Intake::Batch(_, batch) = &mut self.intake else {
-            return Ok(());
+            return Ok(None);
         };
         let length = batch.buffer.blocks() as usize * BLOCK_BYTES;
         if batch.filled < length {
@@ -263,7 +266,7 @@ impl Peer {
             batch.filled += self.link.take_into(rest);
         }
         if batch.filled < length {
-            let (ring, tag) = (&mut engine.ring, Tag::PeerReceive(key));
+            let tag = Tag::PeerReceive(key);
             if self.link.can_receive_directly() {
                 batch.direct = true;
                 let piece = PIECE_BYTES.min(length - batch.filled);
@@ -274,22 +277,14 @@ impl Peer {
             }
             if batch.filled >= PIECE_BYTES {
                 // Report the progress as a ping, so that the core does not time the peer out.
-                engine.deliver(Event::Frame {
-                    conn: self.conn,
-                    frame: Frame::Ping,
-                    batch: None,
-                });
+                return Ok(Some((Frame::Ping, None)));
             }
             return Err(Stop::For(Progress::Waits));
         }
-        if let Intake::Batch(frame, batch) = std::mem::replace(&mut self.intake, Intake::Frames) {
-            engine.deliver(Event::Frame {
-                conn: self.conn,
-                frame,
-                batch: Some(batch.buffer),
-            });
-        }
-        Ok(())
+        Ok(match std::mem::replace(&mut self.intake, Intake::Frames) {
+            Intake::Batch(frame, batch) => Some((frame, Some(batch.buffer))),
+            _ => None,
+        })
     }
 
     /// Queues a frame and its batch for sending. Closes the connection if the queue is full.
@@ -305,7 +300,7 @@ impl Peer {
     }
 
     /// Sends queued frames, unless a send is already in flight.
-    pub fn flush<C: Core>(&mut self, engine: &mut Engine<C>, key: u32) {
+    pub fn flush(&mut self, ring: &mut Ring<Tag>, key: u32) {
         self.dirty = false;
         if self.over.is_some() || self.link.is_sending() || self.queue.is_empty() {
             return;
@@ -364,29 +359,32 @@ impl Peer {
                 }));
             }
         }
-        if let Err(error) = self.link.send(&mut engine.ring, Tag::PeerSend(key)) {
+        if let Err(error) = self.link.send(ring, Tag::PeerSend(key)) {
             self.close(error.into());
         }
     }
 
-    /// Handles the completion of a send.
-    pub fn sent<C: Core>(&mut self, engine: &mut Engine<C>, key: u32, result: Result<u32, Errno>) {
+    /// Handles the completion of a send. Returns the number of batches that have left.
+    pub fn sent(&mut self, ring: &mut Ring<Tag>, key: u32, result: Result<u32, Errno>) -> usize {
         if self.over.is_some() {
             self.link.abandon_send();
-            return;
+            return 0;
         }
-        match self.link.sent(&mut engine.ring, Tag::PeerSend(key), result) {
+        match self.link.sent(ring, Tag::PeerSend(key), result) {
             Ok(Sent::Part) => {}
             Ok(Sent::All) => {
-                for _ in 0..std::mem::take(&mut self.batches) {
-                    engine.deliver(Event::BatchSent { conn: self.conn });
-                }
-                self.flush(engine, key);
+                let batches = std::mem::take(&mut self.batches);
+                self.flush(ring, key);
+                return batches;
             }
             Err(error) => self.close(error.into()),
         }
+        0
     }
 }
+
+/// A frame, and its batch if it has one.
+type Received = (Frame, Option<PoolBuffer>);
 
 enum Stop {
     For(Progress),

@@ -14,8 +14,8 @@ use crate::channel::{Queues, Usage};
 
 /// Returns the current fill levels. `starved` is the number of connections that wait for memory or
 /// for capacity in the core.
-pub fn gather<C>(
-    engine: &Engine<C>,
+pub fn gather(
+    engine: &Engine,
     disks: &Disks,
     pool: &Pool,
     (clients, peers, starved): (&Slab<Client>, &Slab<Peer>, usize),

@@ -60,7 +60,7 @@ impl SummaryFile {
     }
 
     /// Performs the next step of a summary if one is due. Call this in every turn.
-    pub fn renew(&mut self, now: Time, core: &mut impl Core) {
+    pub fn renew(&mut self, now: Time, core: &mut Core) {
         if let Some(ended) = self.writing.take_if(|thread| thread.is_finished()) {
             let is_kept = self.ended(ended);
             core.summary_kept(is_kept);
@@ -84,12 +84,15 @@ impl SummaryFile {
     }
 
     /// Writes the final summary at a clean stop, and blocks until it is durable.
-    pub fn leave(&mut self, core: &impl Core) {
+    pub fn leave(&mut self, core: &Core) {
         // Wait for a running write first, or it could replace the final summary.
         if let Some(thread) = self.writing.take() {
             self.ended(thread);
         }
-        if let Some(Err(error)) = core.summary().map(|summary| write(&self.path, &summary)) {
+        if let Some(Err(error)) = core
+            .sums_summary()
+            .map(|summary| write(&self.path, &summary))
+        {
             self.log_failure(&error);
         }
     }

@@ -7,7 +7,7 @@ use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64};
 
 use super::{Client, CloseReason, Intake, Job, READ_AHEAD};
 use crate::nbd::Echo;
-use crate::reactor::engine::{Asked, Core, Engine, Progress, ReadBudget};
+use crate::reactor::engine::{Asked, Engine, Progress, ReadBudget};
 use crate::reactor::pool::{Pool, PoolBuffer};
 use crate::reactor::replies::{Data, Place};
 use crate::reactor::tag::Tag;
@@ -54,9 +54,9 @@ pub(super) struct LargeRead {
 }
 
 impl Client {
-    pub(super) fn submit_read<C: Core>(
+    pub(super) fn submit_read(
         &mut self,
-        engine: &mut Engine<C>,
+        engine: &mut Engine,
         key: u32,
         job: u32,
         length: u32,
@@ -80,9 +80,9 @@ impl Client {
         Ok(())
     }
 
-    pub(super) fn submit_small_write<C: Core>(
+    pub(super) fn submit_small_write(
         &mut self,
-        engine: &mut Engine<C>,
+        engine: &mut Engine,
         client: u32,
         job: u32,
         (offset, length): (u64, u32),
@@ -122,9 +122,9 @@ impl Client {
         Ok(())
     }
 
-    pub(super) fn submit_large_write<C: Core>(
+    pub(super) fn submit_large_write(
         &mut self,
-        engine: &mut Engine<C>,
+        engine: &mut Engine,
         key: u32,
     ) -> Result<(), Progress> {
         let Intake::LargeWrite(write) = &mut self.intake else {
@@ -190,9 +190,9 @@ impl Client {
         Ok(())
     }
 
-    pub(super) fn submit_large_read<C: Core>(
+    pub(super) fn submit_large_read(
         &mut self,
-        engine: &mut Engine<C>,
+        engine: &mut Engine,
         key: u32,
     ) -> Result<(), Progress> {
         let Intake::LargeRead(read) = &self.intake else {
@@ -227,7 +227,7 @@ impl Client {
     /// Pieces are as large as the core allows. They shrink if other connections hold so much read
     /// budget that a large piece might never fit. A connection that holds budget itself keeps the
     /// large size and waits for its own replies to be sent.
-    fn next_read_bytes<C: Core>(&self, engine: &mut Engine<C>, offset: u64, left: u32) -> u32 {
+    fn next_read_bytes(&self, engine: &mut Engine, offset: u64, left: u32) -> u32 {
         let mut most = u64::from(READ_BYTES_MAX);
         loop {
             let length = piece_bytes(offset, left.into(), most);

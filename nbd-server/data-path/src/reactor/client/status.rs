@@ -1,10 +1,11 @@
 //! Serves BLOCK_STATUS. The connection accepts no other request while its map is being built.
 
 use replicator::io::ClientOp;
+use replicator::types::BLOCK_BYTES_U64;
 
 use super::{Client, Intake};
 use crate::nbd::Extents;
-use crate::reactor::engine::{Core, Engine, Progress};
+use crate::reactor::engine::{Engine, Progress};
 use crate::reactor::holes::{Cover, Question};
 
 /// A BLOCK_STATUS request in progress.
@@ -19,11 +20,7 @@ pub(super) struct Status {
 }
 
 impl Client {
-    pub(super) fn submit_status<C: Core>(
-        &mut self,
-        engine: &mut Engine<C>,
-        key: u32,
-    ) -> Result<(), Progress> {
+    pub(super) fn submit_status(&mut self, engine: &mut Engine, key: u32) -> Result<(), Progress> {
         let volume = self.volume;
         let Intake::Status(status) = &mut self.intake else {
             return Ok(());
@@ -34,8 +31,9 @@ impl Client {
         }
         if status.extents.is_none() {
             let (offset, len, one) = (status.offset, status.len, status.one);
+            let blocks = offset / BLOCK_BYTES_U64..(offset + len).div_ceil(BLOCK_BYTES_U64);
             let mut cover = Cover::new();
-            engine.core.unapplied(volume, (offset, len), &mut cover);
+            cover.extend(engine.core.unapplied(volume, blocks).take(cover.capacity()));
             engine.mapper.ask(Question {
                 client: key,
                 volume,

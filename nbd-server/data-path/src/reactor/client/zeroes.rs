@@ -6,7 +6,7 @@ use replicator::io::{ClientOp, ZERO_BYTES_MAX};
 use super::Client;
 use super::pieces::piece_bytes;
 use crate::nbd::Op;
-use crate::reactor::engine::{Core, Engine, Progress};
+use crate::reactor::engine::{Engine, Progress};
 
 /// The maximum number of zeroing pieces of one connection in the core. This is a small fraction of
 /// the core's request limit.
@@ -55,14 +55,14 @@ impl Client {
     /// Zeroing is cheap for the log but expensive for the stores. One client could fill the whole
     /// backlog of unapplied records and block all writes. While the stores lag, each connection
     /// therefore submits one piece at a time, and large ranges wait while other clients write.
-    pub(super) fn should_zero_now<C: Core>(&self, engine: &Engine<C>) -> bool {
+    pub(super) fn should_zero_now(&self, engine: &Engine) -> bool {
         self.can_zero()
             && (self.zero_pieces == 0 || !engine.lags())
             && self.next_zeroing(engine).is_some()
     }
 
     /// Returns the place in the round-robin queue of the first job that need not wait.
-    fn next_zeroing<C: Core>(&self, engine: &Engine<C>) -> Option<usize> {
+    fn next_zeroing(&self, engine: &Engine) -> Option<usize> {
         let must_wait = engine.core.should_zeroing_wait();
         self.zeroing.iter().position(|job| {
             let zeroes = self.jobs.get(*job).and_then(|job| job.zeroes);
@@ -71,11 +71,7 @@ impl Client {
     }
 
     /// Submits the next piece of the job whose turn it is.
-    pub(super) fn submit_zeroes<C: Core>(
-        &mut self,
-        engine: &mut Engine<C>,
-        key: u32,
-    ) -> Result<(), Progress> {
+    pub(super) fn submit_zeroes(&mut self, engine: &mut Engine, key: u32) -> Result<(), Progress> {
         let Some(place) = self.next_zeroing(engine) else {
             return Ok(());
         };

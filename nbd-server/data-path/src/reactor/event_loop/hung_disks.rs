@@ -3,10 +3,10 @@
 
 use replicator::event::{Event, Stall};
 
-use super::{Core, Runner, Server};
+use super::{Runner, Server};
 use crate::reactor::engine::InWork;
 
-impl<C: Core> Server<C> {
+impl Server {
     /// Retries delayed disk operations, and detects hung disks.
     pub(super) fn watch_disks(&mut self) {
         let now = self.engine.now;

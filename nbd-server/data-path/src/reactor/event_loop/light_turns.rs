@@ -3,9 +3,9 @@
 //! The kernel's NBD client sends a write's header and its payload separately, and a data thread with
 //! real-time priority wakes up in between. The last send of a request also ends in a turn of its own.
 
-use super::{Completion, Core, Server, Tag};
+use super::{Completion, Server, Tag};
 
-impl<C: Core> Server<C> {
+impl Server {
     /// Whether bytes from clients and finished sends are the only reasons for this turn.
     pub(super) fn only_moves_bytes(&self, completions: &[Completion<Tag>]) -> bool {
         let is_light = |completion: &Completion<Tag>| match (completion.tag, completion.result) {

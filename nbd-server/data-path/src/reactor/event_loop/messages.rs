@@ -10,7 +10,7 @@ use super::*;
 use crate::channel::{Admission, AnswerSender};
 use crate::reactor::access::Decision;
 
-impl<C: Core> Server<C> {
+impl Server {
     /// Handles all messages that the control thread has sent. Stops the node if that thread has
     /// ended.
     pub(super) fn take_messages(&mut self) {

@@ -4,7 +4,7 @@ use super::*;
 use crate::channel::{ClientId, PlainClients};
 use crate::reactor::access::{self, Access, Decision, Owner};
 
-impl<C: Core> Server<C> {
+impl Server {
     /// Returns the clients of the volume's open connections that have written.
     pub(super) fn plain_writers(&self, volume: VolumeId) -> impl Iterator<Item = ClientId> {
         let all = self.clients.iter().map(|(_, client)| client);
@@ -14,10 +14,9 @@ impl<C: Core> Server<C> {
 
     pub(super) fn decide(&mut self, volume: VolumeId, client: &ClientId) -> Decision {
         let is_owner = |c: &Client| c.volume() == volume && c.writer().is_some() && c.is_open();
-        let (now, replica) = (self.engine.now, self.engine.core.replica());
         let owner = if self.clients.find(is_owner).is_some() {
             Owner::Connected
-        } else if replica.is_some_and(|replica| replica.expects_owner(now, volume)) {
+        } else if self.engine.core.expects_owner(self.engine.now, volume) {
             Owner::Expected
         } else {
             Owner::Absent
@@ -107,8 +106,8 @@ impl<C: Core> Server<C> {
             let name = name_of(&self.volumes, volume);
             tracing::warn!("{id} is disconnected from volume {name}, which has been taken over");
         }
-        if let Some(replica) = self.engine.core.replica().filter(|_| !is_shared) {
-            replica.drop_plain_writes(volume);
+        if !is_shared {
+            self.engine.core.drop_plain_writes(volume);
         }
         self.last_barred[usize::from(volume.0)] = None;
     }

@@ -1,10 +1,10 @@
 //! Gives the publisher the state at the end of a turn: the counters, or a whole snapshot.
 
-use super::{Core, Server};
+use super::Server;
 use crate::reactor::publisher::State;
 use crate::reactor::queues;
 
-impl<C: Core> Server<C> {
+impl Server {
     pub(super) fn publish(&mut self, begins_request: bool) {
         let (now, has_answers) = (self.engine.now, self.commands.are_answered());
         let acknowledged = self.engine.core.acknowledged();
@@ -22,9 +22,10 @@ impl<C: Core> Server<C> {
 
     /// Returns `false` if the turn needs a whole snapshot.
     fn publish_counters(&mut self) -> bool {
-        let Some(replica) = self.engine.core.replica().filter(|r| r.was_turn_routine()) else {
+        let replica = &self.engine.core;
+        if !replica.was_turn_routine() {
             return false;
-        };
+        }
         let trouble = self.disks.watch().trouble();
         self.publisher.update(self.engine.now, trouble, |snapshot| {
             replica.update_counters(&mut snapshot.view);
@@ -35,18 +36,14 @@ impl<C: Core> Server<C> {
 
     fn publish_snapshot(&mut self) {
         let (undo, plain_clients) = (self.undo_view(), self.plain_clients());
-        let core = &mut self.engine.core;
-        let both = core.replica().map(|replica| replica.view_and_diagnosis());
-        let (view, diagnosis) = both.unwrap_or_else(|| (core.view(), core.diagnosis()));
+        let core = &self.engine.core;
+        let (view, diagnosis) = core.view_and_diagnosis();
         let state = State {
             view,
             diagnosis,
-            write_leases: core.replica().map(|r| r.write_leases()).unwrap_or_default(),
-            contact: core
-                .replica()
-                .map(|r| r.majority_contact())
-                .unwrap_or_default(),
-            reservation: core.replica().and_then(|r| r.reservation()),
+            write_leases: core.write_leases(),
+            contact: core.majority_contact(),
+            reservation: core.reservation(),
             undo,
             plain_clients,
             nbd_clients: self.nbd_clients,

@@ -30,7 +30,7 @@ impl Undo {
     }
 }
 
-impl<C: Core> Server<C> {
+impl Server {
     /// Opens the undo file, and removes an `obsolete` one. The points survive only if the file is
     /// ready before the first turn, so this waits until the file counts as hung.
     pub(in crate::reactor) fn open_undo(
@@ -126,24 +126,15 @@ impl<C: Core> Server<C> {
         self.engine.deliver(CoreEvent::Undo(change));
     }
 
-    pub(super) fn undo_view(&mut self) -> UndoView {
-        match self
-            .engine
-            .core
-            .replica()
-            .map(|r| r.undo())
-            .unwrap_or_default()
-        {
+    pub(super) fn undo_view(&self) -> UndoView {
+        match self.engine.core.undo() {
             UndoView::Off if self.undo.wanted.is_some() => UndoView::Starting,
             view => view,
         }
     }
 
     /// Whether a volume has an unfinished rewind (U10).
-    pub(super) fn is_rewinding(&mut self, volume: VolumeId) -> bool {
-        self.engine
-            .core
-            .replica()
-            .is_some_and(|r| r.is_rewinding(volume))
+    pub(super) fn is_rewinding(&self, volume: VolumeId) -> bool {
+        self.engine.core.is_rewinding(volume)
     }
 }

@@ -70,7 +70,7 @@ impl Writers {
     }
 }
 
-impl<C: Core> Server<C> {
+impl Server {
     /// Serves the connection of an opened writer.
     pub(super) fn add_writer(
         &mut self,
@@ -92,8 +92,10 @@ impl<C: Core> Server<C> {
         (claim, known): (Claim, Option<RecordId>),
         opening: Option<Opening>,
     ) -> Result<(), ClaimRefusal> {
-        let replica = self.engine.core.replica().filter(|_| self.stop.is_none());
-        let replica = replica.ok_or(ClaimRefusal::NotServing)?;
+        if self.stop.is_some() {
+            return Err(ClaimRefusal::NotServing);
+        }
+        let replica = &mut self.engine.core;
         if let Some(known) = known {
             replica.check_known_record(volume, claim, known)?;
         }
@@ -119,8 +121,6 @@ impl<C: Core> Server<C> {
     ) -> Result<Claim, TakeRefusal> {
         let view = self.engine.core.view();
         let is_written = self.plain_writers(volume).next().is_some();
-        let replica = self.engine.core.replica();
-        let replica = replica.ok_or(TakeRefusal::NotServing)?;
         // The control thread's snapshot may be out of date.
         if self.stop.is_some() || !view.serving {
             return Err(TakeRefusal::NotServing);
@@ -132,7 +132,7 @@ impl<C: Core> Server<C> {
         if is_written && !take_over {
             return Err(TakeRefusal::Written);
         }
-        let id = self.commands.open(committed);
+        let (id, replica) = (self.commands.open(committed), &mut self.engine.core);
         let claim = match for_rewind {
             true => replica.take_rewind_lease(self.engine.now, id, volume, deadline),
             false => replica.take_write_lease(self.engine.now, id, volume, take_over, deadline),
@@ -177,7 +177,7 @@ impl<C: Core> Server<C> {
             Access::Reader(_) => return Err(TakeRefusal::Written),
             Access::Exempt | Access::Barred(_) => return Err(TakeRefusal::NoClient),
         }
-        let replica = self.engine.core.replica().ok_or(TakeRefusal::NotServing)?;
+        let replica = &mut self.engine.core;
         let id = self.commands.open(committed);
         let granted = replica.adopt_writer(self.engine.now, (id, deadline), volume, adopted);
         let (claim, writer) = granted.inspect_err(|_| self.commands.cancel(id))?;

@@ -1,75 +1,23 @@
 use std::io::{ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
-use std::sync::Arc;
 use std::time::Duration;
-
-use nix::sys::eventfd::EventFd;
-use replicator::io::Output;
-use replicator::meta::volumes::Volumes;
-use replicator::replica::Capacity;
-use replicator::view::View;
 
 use super::*;
 use crate::channel::Stream;
-use crate::reactor::engine::ReadBudget;
-use crate::reactor::holes::{Cover, Mapper};
 use crate::reactor::pool::PoolSizes;
-use crate::reactor::record::Recorder;
-use crate::reactor::ring::Ring;
-use crate::reactor::slab::Slab;
 
-/// A fake core that records the received frames.
-struct RecordingCore {
-    pool: Pool,
-    volumes: Volumes,
-    frames: Vec<(Frame, Option<PoolBuffer>)>,
+fn ring() -> Ring<Tag> {
+    Ring::new(8).unwrap()
 }
 
-impl Core for RecordingCore {
-    fn handle(&mut self, _: Time, input: Event<'_, PoolBuffer>) {
-        if let Event::Frame { frame, batch, .. } = input {
-            self.frames.push((frame, batch));
+/// Takes all complete frames, after which the connection must wait for its socket.
+fn take_frames(peer: &mut Peer, ring: &mut Ring<Tag>, pool: &mut Pool, into: &mut Vec<Received>) {
+    loop {
+        match peer.next_event(ring, pool, 0) {
+            Ok(Event::Frame { frame, batch, .. }) => into.push((frame, batch)),
+            Ok(other) => panic!("{other:?}"),
+            Err(progress) => return assert_eq!(progress, Progress::Waits),
         }
-    }
-    fn end_turn(&mut self, _: Time) {}
-    fn poll(&mut self) -> Option<Output<PoolBuffer>> {
-        None
-    }
-    fn poll_timeout(&self) -> Option<Time> {
-        None
-    }
-    fn capacity(&self) -> Capacity {
-        Capacity { requests: 0 }
-    }
-    fn memory_mut(&mut self) -> &mut Pool {
-        &mut self.pool
-    }
-    fn view(&self) -> View {
-        View::default()
-    }
-    fn volumes(&self) -> &Volumes {
-        &self.volumes
-    }
-    fn unapplied(&self, _: VolumeId, _: (u64, u64), _: &mut Cover) {}
-}
-
-fn engine(pool: &Pool) -> Engine<RecordingCore> {
-    let core = RecordingCore {
-        pool: pool.clone(),
-        volumes: Volumes::default(),
-        frames: Vec::new(),
-    };
-    let bell = Arc::new(EventFd::new().unwrap());
-    Engine {
-        core,
-        ring: Ring::new(8).unwrap(),
-        asked: Slab::new(1),
-        reads: ReadBudget::new(pool.total_blocks(Purpose::Client)),
-        mapper: Mapper::start(&[], &bell).unwrap(),
-        admitted_at: Time(0),
-        now: Time(0),
-        recorder: Recorder::default(),
-        meters: Arc::default(),
     }
 }
 
@@ -93,10 +41,10 @@ fn connect(pool: &Pool) -> (Peer, UnixStream) {
     (peer, far)
 }
 
-fn complete(engine: &mut Engine<RecordingCore>) -> Vec<Result<u32, Errno>> {
+fn complete(ring: &mut Ring<Tag>) -> Vec<Result<u32, Errno>> {
     let mut completions = Vec::new();
-    engine.ring.enter(Some(Duration::from_secs(5))).unwrap();
-    engine.ring.reap(&mut completions);
+    ring.enter(Some(Duration::from_secs(5))).unwrap();
+    ring.reap(&mut completions);
     completions.into_iter().map(|c| c.result).collect()
 }
 
@@ -115,7 +63,7 @@ fn batch_of(used: usize, payload_blocks: usize) -> Vec<u8> {
 /// Returns the bytes that a peer gets for the batches.
 fn on_the_wire(batches: &[Vec<u8>]) -> Vec<u8> {
     let pool = pool();
-    let mut engine = engine(&pool);
+    let mut ring = ring();
     let (mut peer, mut far) = connect(&pool);
     for batch in batches {
         let blocks = u32::try_from(batch.len() / BLOCK_BYTES).unwrap();
@@ -123,10 +71,10 @@ fn on_the_wire(batches: &[Vec<u8>]) -> Vec<u8> {
         buffer.bytes_mut().copy_from_slice(batch);
         peer.push(APPEND, Some(buffer));
     }
-    peer.flush(&mut engine, 0);
+    peer.flush(&mut ring, 0);
     while peer.is_busy() {
-        for result in complete(&mut engine) {
-            peer.sent(&mut engine, 0, result);
+        for result in complete(&mut ring) {
+            peer.sent(&mut ring, 0, result);
         }
     }
     drop(peer);
@@ -155,24 +103,24 @@ fn short_batches_arrive_whole_in_any_pieces() {
         let mut used = pool.alloc(Purpose::Peer, 512).unwrap();
         used.bytes_mut().fill(9);
         drop(used);
-        let mut engine = engine(&pool);
+        let mut ring = ring();
         let (mut peer, mut far) = connect(&pool);
         // This thread also submits the receives, so it must not wait for room in the socket.
         far.set_nonblocking(true).unwrap();
         let mut rest = wire.as_slice();
-        while peer.advance(&mut engine, 0) == Progress::Waits
-            && engine.core.frames.len() < batches.len()
-        {
+        let mut frames = Vec::new();
+        while frames.len() < batches.len() {
             match far.write(&rest[..piece_bytes.min(rest.len())]) {
                 Ok(bytes) => rest = &rest[bytes..],
                 Err(error) => assert_eq!(error.kind(), ErrorKind::WouldBlock),
             }
             let mut completions = Vec::new();
-            engine.ring.enter(Some(Duration::ZERO)).unwrap();
-            engine.ring.reap(&mut completions);
+            ring.enter(Some(Duration::ZERO)).unwrap();
+            ring.reap(&mut completions);
             completions.iter().for_each(|c| peer.received(c.result));
+            take_frames(&mut peer, &mut ring, &mut pool, &mut frames);
         }
-        let received = engine.core.frames.iter();
+        let received = frames.iter();
         let received = received.map(|(_, batch)| batch.as_ref().unwrap().bytes());
         assert!(received.eq(batches.iter().map(Vec::as_slice)));
     }
@@ -181,9 +129,9 @@ fn short_batches_arrive_whole_in_any_pieces() {
 #[test]
 fn a_large_batch_in_transit_is_reported_as_pings() {
     const BLOCKS: u32 = 256;
-    let pool = pool();
-    let mut engine = engine(&pool);
-    let (mut peer, mut far) = connect(0, &pool);
+    let mut pool = pool();
+    let mut ring = ring();
+    let (mut peer, mut far) = connect(&pool);
 
     let frame = APPEND;
     let mut bytes = vec![0; FRAME_BYTES_MAX];
@@ -194,22 +142,84 @@ fn a_large_batch_in_transit_is_reported_as_pings() {
         .collect();
     bytes.extend_from_slice(&batch);
 
+    let mut frames = Vec::new();
     std::thread::scope(|scope| {
         scope.spawn(move || far.write_all(&bytes).unwrap());
         loop {
-            assert_eq!(peer.advance(&mut engine, 0), Progress::Waits);
-            if engine.core.frames.last().is_some_and(|f| f.1.is_some()) {
+            take_frames(&mut peer, &mut ring, &mut pool, &mut frames);
+            if frames.last().is_some_and(|f| f.1.is_some()) {
                 break;
             }
-            for result in complete(&mut engine) {
+            for result in complete(&mut ring) {
                 peer.received(result);
             }
         }
     });
-    let frames = std::mem::take(&mut engine.core.frames);
     let (last, pings) = frames.split_last().unwrap();
     assert!(pings.len() >= 3, "{} times", pings.len());
     assert!(pings.iter().all(|(frame, _)| *frame == Frame::Ping));
     assert_eq!(last.0, frame);
     assert_eq!(last.1.as_ref().unwrap().bytes(), batch);
+}
+
+#[test]
+fn frames_and_batches_of_any_size_go_through_in_order() {
+    let (mut pool, mut ring) = (pool(), ring());
+    let (near, far) = UnixStream::pair().unwrap();
+    let [mut sender, mut receiver] = [near, far].map(|end| {
+        let link = Link::new(Stream::Unix(end), None, &[], &pool).unwrap();
+        Peer::new(link, ConnId(1), NodeId(1), &pool).unwrap()
+    });
+    let nth = |n: u64| {
+        let (epoch, seq) = (Epoch(1), Seq(n));
+        match [0, 1, 0, 2, 40, 300, 7][n as usize % 7] {
+            0 => (Frame::Ack { epoch, seq }, None),
+            blocks => {
+                let bytes = (0..blocks * BLOCK_BYTES).map(|at| (at / 7 + n as usize) as u8);
+                (
+                    Frame::Append {
+                        epoch,
+                        committed: seq,
+                    },
+                    Some(Vec::from_iter(bytes)),
+                )
+            }
+        }
+    };
+    for round in (0..70).step_by(7).map(|first| first..first + 7) {
+        for (frame, bytes) in round.clone().map(nth) {
+            let batch = bytes.map(|bytes| {
+                let blocks = u32::try_from(bytes.len() / BLOCK_BYTES).unwrap();
+                let mut buffer = pool.alloc(Purpose::Client, blocks).unwrap();
+                buffer.bytes_mut().copy_from_slice(&bytes);
+                buffer
+            });
+            sender.push(frame, batch);
+        }
+        sender.flush(&mut ring, 1);
+        let (mut frames, mut batches_sent) = (Vec::new(), 0);
+        loop {
+            take_frames(&mut receiver, &mut ring, &mut pool, &mut frames);
+            frames.retain(|(frame, _)| *frame != Frame::Ping);
+            if frames.len() == 7 && !sender.is_busy() {
+                break;
+            }
+            let mut completions = Vec::new();
+            ring.enter(Some(Duration::from_secs(5))).unwrap();
+            ring.reap(&mut completions);
+            for completion in completions {
+                match completion.tag {
+                    Tag::PeerSend(key) => {
+                        batches_sent += sender.sent(&mut ring, key, completion.result)
+                    }
+                    _ => receiver.received(completion.result),
+                }
+            }
+        }
+        let received = frames
+            .into_iter()
+            .map(|(frame, batch)| (frame, batch.map(|b| b.bytes().to_vec())));
+        assert!(received.eq(round.map(nth)));
+        assert_eq!(batches_sent, 5);
+    }
 }
