@@ -49,7 +49,7 @@ def links(page: Path) -> Iterator[tuple[int, Path, str]]:
 def faults() -> Iterator[str]:
     """Yields one message for each broken link and each page that the README omits."""
     docs = sorted((ROOT / "docs").rglob("*.md"))
-    for page in [ROOT / f"{name}.md" for name in ("README", "CHANGELOG", "CONTRIBUTING")] + docs:
+    for page in [ROOT / f"{name}.md" for name in ("README", "CHANGELOG", "CONTRIBUTING", "integration/README")] + docs:
         for number, file, anchor in links(page):
             place = f"{page.relative_to(ROOT)}:{number}"
             if not file.exists():

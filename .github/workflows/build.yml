@@ -1,4 +1,4 @@
-# Runs the README's test command. For a tag such as v1.2.3, also builds the release's packages.
+# Runs the README's test command and the lints. For a tag such as v1.2.3, also builds the packages.
 name: build
 
 on: [push, pull_request]
@@ -23,6 +23,7 @@ jobs:
       # The checkout belongs to the runner's account, and the container runs as root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: integration/test.sh
+      - run: integration/test.sh lint scripts python runner
       - if: startsWith(github.ref, 'refs/tags/v')
         run: tools/package.sh release
       - if: startsWith(github.ref, 'refs/tags/v')
