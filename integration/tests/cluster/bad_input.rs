@@ -78,7 +78,7 @@ fn hello(config: &Config, from: usize, to: usize) -> Hello {
         resource: name(&config.resource),
         from: name(&config.nodes[from].name),
         to: name(&config.nodes[to].name),
-        nodes: NodeList::default(),
+        nodes: config.node_list(),
         refusal: None,
     }
 }
@@ -311,6 +311,7 @@ fn an_impostor_does_no_harm_and_the_real_node_reconnects() {
         (
             Hello {
                 digest: [1; 16],
+                nodes: NodeList::default(),
                 ..own
             }
             .encode(),

@@ -114,7 +114,6 @@ impl Reload<'_> {
         } = active
             .adjusted(self.cx.me, &volumes, file)
             .map_err(refused)?;
-        self.check_old_peers(&active, &config)?;
         let identity = Identity::load(&config, &config.nodes[self.cx.me]).map_err(refused)?;
         let mut adjusted = Adjusted {
             changed,

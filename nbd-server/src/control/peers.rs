@@ -352,15 +352,14 @@ impl Peers {
     ) -> Result<(), PeerError> {
         let id = u8::try_from(peer).map_err(|_| PeerError::NoDataThread)?;
         let config = self.cx.config();
-        let translated = config.node_list().translate(&hello.nodes);
         let name = &config.nodes[peer].name;
-        if translated.is_none() && !config.is_in_order() {
+        let Some(numbers) = config.node_list().translate(&hello.nodes) else {
             let text = format!(
-                "{name} runs an older version, which identifies nodes by their order in the config file: restart repld on {}, or upgrade {name}",
+                "the nodes in the config of {name} cannot be matched with those of {}: use the same file on all nodes",
                 config.nodes[self.cx.me].name
             );
             return Err(PeerError::Refused(text));
-        }
+        };
         let party = Party::Peer {
             name: name.clone(),
             dialled: self.dials(peer),
@@ -397,7 +396,7 @@ impl Peers {
         self.links[peer].test_wanted.notify_one();
         self.links[peer].encrypted.set(tls.is_some());
         self.links[peer].digest.set(Some(hello.digest));
-        self.links[peer].numbers.set(translated);
+        self.links[peer].numbers.set(Some(numbers));
         self.links[peer].up.set(true);
         self.links[peer]
             .connection_count
@@ -407,8 +406,7 @@ impl Peers {
             tls,
             peer: NodeId(id),
             level: hello.level,
-            // A peer without a node list uses the same numbers as this node.
-            numbers: translated.unwrap_or_default(),
+            numbers,
             leftover: Vec::new(),
         };
         if !self.cx.data.send(message) {

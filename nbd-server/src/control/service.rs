@@ -291,7 +291,7 @@ impl Service {
                     lock(&self.state).one_count_until = None;
                 }
                 let findings = self.report_findings(&report);
-                self.register.merge(report.orders.unwrap_or_default());
+                self.register.merge(report.orders);
                 lock(&self.state).report = Some((now + REPORT_LIFETIME, report));
                 self.cx.findings.set(SOURCE, Vec::new());
                 let lifetime_ms = u64::try_from(REPORT_LIFETIME.as_millis()).ok();

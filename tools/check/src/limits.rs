@@ -30,14 +30,13 @@ pub(super) fn next_engine() -> Outcome {
 /// Names the engine of the running `repld`, whose unit or container can have other rules than this
 /// process.
 pub(super) fn running_engine(host: &Host<'_>) -> Outcome {
-    let Some(report) = &host.report else {
+    let Some(name) = host
+        .report
+        .as_ref()
+        .and_then(|own| own.io_engine.as_deref())
+    else {
         return next_engine();
     };
-    // A version that names no engine has only one.
-    let name = report
-        .io_engine
-        .as_deref()
-        .unwrap_or(IoEngine::IoUring.name());
     let text = format!("the I/O engine is {name} in the running repld");
     Ok(describe(name, text))
 }

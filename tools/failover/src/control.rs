@@ -188,7 +188,7 @@ pub struct Running {
 }
 
 impl Running {
-    /// Returns `None` if `auto-failover` does not run, or is too old to have the socket.
+    /// Returns `None` if `auto-failover` does not run.
     pub fn find(node: &Node) -> Option<Self> {
         let path = node.run_dir.join(SOCKET);
         unix::listens(&path).then_some(Self { path })

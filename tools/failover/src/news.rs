@@ -15,7 +15,7 @@ use repl_base::system::step;
 use repl_cluster::admin::Report;
 use repl_cluster::admin::client::{Client, ClientError};
 use repl_cluster::admin::protocol::{Request, Response};
-use repl_cluster::admin::service::{ServiceRequest, ServiceView};
+use repl_cluster::admin::service::ServiceView;
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::ticks;
 use repl_service::pidfd::Process;
@@ -26,8 +26,6 @@ use super::observe::{self, Answer};
 use super::peers::Reports;
 use super::wake::Task;
 
-/// The longest pause between two requests to a `repld` that is too old to send news.
-const POLL_PERIOD: Duration = Duration::from_millis(50);
 /// The longest pause between two statuses. After a second, the main loop would wake without one.
 const PAUSE_MAX: Duration = Duration::from_millis(995);
 /// The longest pause between two renewals of a lease.
@@ -121,16 +119,10 @@ impl Receiver {
         }
     }
 
-    fn connect(&mut self) -> Result<Client, ClientError> {
-        let client = Client::connect_to(&self.node)?;
-        self.process = Process::of(&client).ok().map(Arc::new);
-        Ok(client)
-    }
-
     /// Receives news until the connection fails or is refused.
     fn follow(&mut self) -> Result<(), ClientError> {
-        let mut client = self.connect()?;
-        // A `repld` that admits the connection refuses the next request only if it is too old.
+        let mut client = Client::connect_to(&self.node)?;
+        self.process = Process::of(&client).ok().map(Arc::new);
         let Response::Status(first) = client.request(&Request::Status)? else {
             return Ok(());
         };
@@ -146,30 +138,10 @@ impl Receiver {
                 view,
             } = client.request(&Request::AwaitNews { limit_ms })?
             else {
-                return self.poll();
+                return Ok(());
             };
             let at = asked_at.after(Duration::from_millis(waited_ms));
             due = self.deliver(at.min(Moment::now()), status, view);
-        }
-    }
-
-    /// Asks an older `repld` until the connection fails or is refused.
-    fn poll(&mut self) -> Result<(), ClientError> {
-        let mut client = self.connect()?;
-        let show = Request::Service {
-            request: ServiceRequest::Show,
-        };
-        loop {
-            let at = Moment::now();
-            let Response::Status(status) = client.request(&Request::Status)? else {
-                return Ok(());
-            };
-            let shown = (!status.is_version_0_1()).then(|| client.request(&show));
-            let view = match shown.transpose()? {
-                Some(Response::Service(view)) => view,
-                _ => ServiceView::default(),
-            };
-            sleep(self.deliver(at, status, view).since(at).min(POLL_PERIOD));
         }
     }
 

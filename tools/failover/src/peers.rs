@@ -18,8 +18,6 @@ use repl_cluster::config::{Config, Node, NodeRole};
 use repl_service::Clock;
 use supervisor::Moment;
 
-/// The pause between two requests to a released peer, which pushes nothing.
-const PERIOD: Duration = Duration::from_millis(250);
 /// The pause before a new connection.
 const RECONNECT: Duration = Duration::from_secs(1);
 /// A report older than this is ignored.
@@ -168,24 +166,15 @@ fn follow(
         return Ok(());
     };
     client.omit_repeats(&status)?;
-    let service = |request| Request::Service { request };
-    let show = service(ServiceRequest::Show);
-    client.submit(if status.can_push() {
-        &Request::FollowService
-    } else {
-        &show
-    })?;
+    client.submit(&Request::FollowService)?;
     while let Response::Service(view) = client.receive(Some(FRESH))?
         && let Some(mailbox) = mailbox.upgrade()
     {
         let (orders, known) = (lock(&mailbox).orders, view.orders);
         deliver(&mailbox, view, reader);
         if known.is_some_and(|known| !known.includes(orders)) {
-            connect()?.request(&service(ServiceRequest::Order(orders)))?;
-        }
-        if !status.can_push() {
-            std::thread::sleep(PERIOD);
-            client.submit(&show)?;
+            let request = ServiceRequest::Order(orders);
+            connect()?.request(&Request::Service { request })?;
         }
     }
     Ok(())
@@ -221,7 +210,7 @@ mod tests {
         view.orders.get_or_insert_default().stopped.is_on = true;
         view.report = Some(ServiceReport::default());
         lock(&peers.0["b"].mailbox).answer = Some((since, view));
-        assert_eq!(after(PERIOD).reports.len(), 1);
+        assert_eq!(after(FRESH / 2).reports.len(), 1);
         let late = after(FRESH);
         assert!(late.orders.stopped.is_on && late.reports.is_empty() && !late.are_incomplete);
     }

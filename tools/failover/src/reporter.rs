@@ -136,15 +136,7 @@ pub(super) fn describe(
         .clone()
         .map(|supervisor::CallCount { result, is_fresh }| CallCount { result, is_fresh });
     report.accepted = view.planned.filter(|_| own.accepts_move);
-    report.orders = Some(orders.unwrap_or_default());
-    // An older `repld` would otherwise say `ok`.
-    if let Some((name, _)) = networks.iter().find(|(_, own)| own.is_lost())
-        && !view.reads_networks
-        && report.impairment.is_none()
-    {
-        let text = format!("the network {name} is not reached: check its link and its router");
-        report.impair([text]);
-    }
+    report.orders = orders.unwrap_or_default();
     let lacks_link = networks.values().any(|own| own.link_fault.is_some());
     (report.networks, report.awaited_move) = (networks, own.awaited_move.clone());
     report.fitness = Fitness {
@@ -208,28 +200,6 @@ mod tests {
     use repl_cluster::admin::placement::Attachment;
 
     use super::*;
-
-    #[test]
-    fn an_older_repld_gets_a_lost_network_as_an_impairment() {
-        for (gateway, reads_networks, is_impaired) in [
-            (Reach::Lost, false, true),
-            (Reach::Lost, true, false),
-            (Reach::Steady, false, false),
-        ] {
-            let (own, mut view) = (supervisor::Report::default(), ServiceView::default());
-            view.reads_networks = reads_networks;
-            let link_fault = None;
-            let networks = [(
-                "trunk".to_owned(),
-                Attachment {
-                    link_fault,
-                    gateway,
-                },
-            )];
-            let report = describe(&own, view, None, Reach::Steady, networks.into());
-            assert_eq!(report.impairment.is_some(), is_impaired);
-        }
-    }
 
     #[test]
     fn a_host_without_one_link_is_ready_but_is_no_heir_for_an_older_primary() {

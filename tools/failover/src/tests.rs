@@ -155,6 +155,22 @@ fn write_program(dir: &tempfile::TempDir, name: &str, script: &str) -> PathBuf {
     path
 }
 
+/// Answers a request for news after a short wait, and any other request with the status.
+fn answer_to(request: &str, status: impl Fn() -> Status) -> Vec<u8> {
+    let answer = if request.contains("await-news") {
+        let waited_ms = 20;
+        sleep(Duration::from_millis(waited_ms));
+        Response::News {
+            waited_ms,
+            status: Box::new(status().into()),
+            view: Default::default(),
+        }
+    } else {
+        Response::Status(Box::new(status().into()))
+    };
+    to_line(&answer).expect("a line")
+}
+
 /// Starts a mock `repld` that answers with the current value of `status`.
 fn say(config: &Config, status: &Arc<Mutex<Status>>) {
     let listener = UnixListener::bind(config.nodes[1].admin_socket()).expect("a socket");
@@ -165,8 +181,8 @@ fn say(config: &Config, status: &Arc<Mutex<Status>>) {
             std::thread::spawn(move || {
                 let asked = BufReader::new(stream.try_clone().expect("a duplicate"));
                 for line in asked.lines().map_while(Result::ok) {
-                    let now = status.lock().expect("nobody panicked").clone();
-                    let answer = to_line(&Response::Status(Box::new(now.into()))).expect("a line");
+                    let answer =
+                        answer_to(&line, || status.lock().expect("nobody panicked").clone());
                     if line.contains("watch") || stream.write_all(&answer).is_err() {
                         break;
                     }
@@ -449,7 +465,7 @@ fn a_shutdown_cancels_a_promotion_that_waits_for_a_vote() {
                 }
                 _ => {}
             }
-            let answer = to_line(&Response::Status(Box::new(lost().into()))).expect("a line");
+            let answer = answer_to(&line, lost);
             if stream.write_all(&answer).is_err() {
                 return;
             }

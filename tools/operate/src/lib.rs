@@ -7,7 +7,6 @@
 extern crate repl_base;
 
 pub mod outdated;
-pub mod released;
 pub mod reload;
 pub mod relocate;
 pub mod rollout;

@@ -10,7 +10,8 @@ use repl_cluster::node::running;
 use repl_failover as failover;
 use repl_service::uncopied::Uncopied;
 
-use crate::released::{BAD_PROBE, NEW_DATA};
+pub(crate) const NEW_DATA: &str = "[service] has a new mount or directory";
+pub(crate) const BAD_PROBE: &str = "the new probe would end the calls";
 
 /// Lets other processes see the config of this one.
 pub fn publish_config(config: &Config, node: &Node) {

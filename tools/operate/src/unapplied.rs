@@ -14,7 +14,7 @@ use repl_cluster::node::running;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
-use crate::{released, reload};
+use crate::reload;
 
 const PREVIEW_TIMEOUT_MS: u64 = 30_000;
 
@@ -47,7 +47,7 @@ impl Pending {
             may_lose,
         };
         let lines = match reload::request(node, may_lose, preview)? {
-            Response::Done { notice, lines } => released::adjusted(notice, lines),
+            Response::Done { lines, .. } => lines,
             other => return Err(Failure::of(other)),
         };
         // An edit may have no effect, such as the size that `resize` has already set.

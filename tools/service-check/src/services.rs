@@ -1,6 +1,5 @@
 //! Checks that this host can run the service of `[service]`, and that a fault would be survived.
 
-use repl_base::nodes::queries::judge;
 use repl_base::system::systemd;
 use repl_check::{Host, Outcome, warnings};
 use repl_cluster::admin::Code;
@@ -105,7 +104,7 @@ pub(super) fn not_carried(
     service: &ServiceConfig,
 ) -> Option<Problem> {
     let site = Site { node, service };
-    // The `auto-failover` of 0.3.0 records no footprint.
+    // There is no record before the first survey of `auto-failover`.
     let footprint = Footprint::load(node).unwrap_or_else(|| build::at_present(site));
     let known = proposal::propose(site, &footprint, containers::project_files(service));
     let path = known.keys().find(|path| path.exists())?;
@@ -128,13 +127,6 @@ pub(super) fn settings(&Host { config, node, .. }: &Host<'_>) -> Option<Vec<Prob
         config,
         active == node.name,
     )))
-}
-
-/// Compares this host with those whose version has no observers for the verdict.
-pub(super) fn beside_released(host: &Host<'_>) -> Option<Vec<Problem>> {
-    let active = judge(host.config, host.replies()).serves?;
-    let texts = local::beside_released(host.config, host.node, host.replies(), &active);
-    Some(differences(&texts))
 }
 
 fn differences(texts: &[String]) -> Vec<Problem> {

@@ -29,8 +29,6 @@ pub struct Host<'a> {
     pub section: String,
     pub spares: Spares,
     pub step: Step,
-    /// Whether its version lacks `send_from_address`, and would refuse a section with that key.
-    pub is_older: bool,
     pub lease_ms: u32,
     pub undo_bytes: Option<u64>,
     pub last_host: Option<LastHost>,
@@ -74,7 +72,6 @@ impl<'a> Others<'a> {
                     section: inventory.section,
                     spares: inventory.spares,
                     step: inventory.step,
-                    is_older: inventory.traits.is_none(),
                     lease_ms: status.limits.lease_ms,
                     undo_bytes: status.undo.as_ref().and_then(|undo| undo.size),
                     last_host: LastHost::of(&status),
@@ -329,15 +326,6 @@ fn renumber(
         format!("{noun}mod --{id} {new} {name}"),
         format!("find {places} -xdev -{id} {old} -execdir {program} -h {new} {{}} +"),
     ]
-}
-
-/// Returns the other data hosts whose version has no audit.
-pub fn older_hosts(config: &Config, node: &Node) -> Vec<String> {
-    let hosts = Others::ask(config, node).hosts.into_iter();
-    hosts
-        .filter(|host| host.is_older)
-        .map(|host| host.node.name.clone())
-        .collect()
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use repl_base::nodes::queries::{Reply, ask_all, ask_each, judge};
+use repl_base::nodes::queries::{ask_all, ask_each, judge};
 use repl_base::system::tree::TreeStats;
 use repl_base::ui::advice::shown_command;
 use repl_cluster::admin::Cause;
@@ -107,18 +107,13 @@ impl Local {
         for (node, inventory) in ask_each(nodes, |node| (node, others.inventory(node, &query))) {
             let name = node.name.as_str();
             match inventory.map(|found| found.traits) {
-                Ok(Some(mut traits)) => {
+                Ok(mut traits) => {
                     traits.retain_files(|path| !is_replicated(service, path));
                     self.warnings.extend(traits.unknown.iter().map(|why| {
                         format!("some versions or files of {name} are unknown, and may be shown as missing: {why}.")
                     }));
                     hosts.push((node, traits));
                 }
-                Ok(None) => self.warnings.push(format!(
-                    "{name} runs an older repld, so its versions and files are not compared, and it \
-                     binds only the directories of its own config. Install this version there, and \
-                     run replctl restart."
-                )),
                 Err(why) => self.warnings.push(format!("{why}.")),
             }
         }
@@ -175,31 +170,8 @@ pub fn warnings(config: &Config, node: &Node, active: &str) -> Vec<String> {
     let differences = judge(config, &replies).differences.into_iter();
     differences
         .map(warning)
-        .chain(beside_released(config, node, &replies, active))
         .chain(setting_warnings(config, active == node.name))
         .collect()
-}
-
-/// Compares the files and versions as `protect` does, if a host has no observers for them. That
-/// starts programs there, so the verdict leaves it out.
-pub fn beside_released(
-    config: &Config,
-    node: &Node,
-    replies: &[Reply],
-    active: &str,
-) -> Vec<String> {
-    let mut local = Local::default();
-    if let Some(service) = &config.service
-        && replies
-            .iter()
-            .flatten()
-            .any(|report| report.facts.is_some() && !report.can_push())
-    {
-        let stats = TreeStats::of_roots(systems::bound_directories(service));
-        let model = Some(active).filter(|name| *name != node.name);
-        local.compare(&Others::ask(config, node), service, &stats, model);
-    }
-    local.warnings
 }
 
 /// Returns a warning for each setting of this host's servers that names a local directory, or does

@@ -20,7 +20,6 @@ use repl_cluster::node::running;
 use repl_cluster::tls::identity::replctl;
 use repl_failover as failover;
 use repl_operate::outdated::{self, Remedy};
-use repl_operate::released::{self, CANNOT_START, UNTIL_NEXT_START};
 use repl_operate::rollout;
 
 use super::storage::{self, Reloading};
@@ -83,21 +82,8 @@ pub(super) fn adjust(
     let moving = rollout::moving_hosts(before.as_ref(), &wanted);
     drop(client);
     match repl_operate::reload::request(node, &moving, preview)? {
-        Response::Done { notice, lines } => adjust_others(
-            released::adjusted(notice, lines),
-            before.as_ref(),
-            &wanted,
-            node,
-            true,
-        ),
-        Response::Error(error) if matches!(error.code, ExitCode::Usage | ExitCode::NoQuorum) => {
-            Err(error.into())
-        }
-        // An older `repld` does not support the request.
-        Response::Error(error) => refuse(format!(
-            "repld cannot preview {new} ({error}). Copy it to {own}, then run: {adjust} --dry-run"
-        )),
-        _ => Err(Failure::UnexpectedAnswer),
+        Response::Done { lines, .. } => adjust_others(lines, before.as_ref(), &wanted, node, true),
+        other => Err(Failure::of(other)),
     }
 }
 
@@ -191,10 +177,10 @@ fn restart_page(file: &Config, node: &Node, unit: &str) -> Result<(), Failure> {
 
 /// Names a change that the running service gets only at its next start.
 fn pending_start(file: &Config, node: &Node) -> Option<Line> {
-    let line = Line::left(format!(
-        "the service runs with its earlier units, addresses, mounts and probe \
-         {UNTIL_NEXT_START}: run replctl check, and then move it"
-    ));
+    let line = Line::left(
+        "the service runs with its earlier units, addresses, mounts and probe until its next \
+         start: run replctl check, and then move it",
+    );
     failover::awaits_next_start(node, file.service.as_ref()?)
         .then_some(line.means(Meaning::AwaitsStart))
 }
@@ -203,8 +189,10 @@ fn pending_start(file: &Config, node: &Node) -> Option<Line> {
 /// that it would lack.
 fn obstacles(file: &Config, node: &Node) -> impl Iterator<Item = Line> {
     let service = file.service.iter().filter(|_| node.role == NodeRole::Data);
-    let line =
-        |why| Line::left(format!("{CANNOT_START}, because {why}")).means(Meaning::CannotStart);
+    let line = |why| {
+        Line::left(format!("the service cannot start here, because {why}"))
+            .means(Meaning::CannotStart)
+    };
     let links = service.clone().flat_map(failover::missing_links);
     let links = links.map(Line::left);
     service.flat_map(failover::obstacles).map(line).chain(links)

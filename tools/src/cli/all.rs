@@ -73,7 +73,6 @@ pub(super) fn show_all(
         std::thread::spawn(move || {
             let (config, node) = &*shared;
             feed::follow(
-                config,
                 WATCH,
                 || connect(config, node, &config.nodes[index]),
                 |reply| sender.send((index, reply)).is_ok(),

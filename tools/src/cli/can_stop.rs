@@ -114,7 +114,7 @@ fn random_pause() -> Duration {
     PAUSE * fastrand::u32(..200) / 100
 }
 
-/// Returns the count of this host's calls. `None` without a counted service, or from an older `repld`.
+/// Returns the count of this host's calls. `None` without a counted service.
 fn count(node: &Node) -> Option<CallCount> {
     idle::count_in(&ask_service(node, ServiceRequest::AwaitCount)?.report?)
 }

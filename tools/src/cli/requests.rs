@@ -18,8 +18,7 @@ use repl_cluster::admin::{Cause, Event, Report, Status, feed};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::node::history;
 use repl_operate::unapplied::Pending;
-use repl_operate::{released, reload, rollout};
-use replicator::wire::hello::FEATURE_LEVEL;
+use repl_operate::{reload, rollout};
 use serde::Serialize;
 
 /// Fails if the `repld` at this node's admin socket belongs to another node.
@@ -62,26 +61,15 @@ pub(super) fn adjust(
     let answer = reload::request(node, may_lose, request)?;
     drop((explained, bar));
     match answer {
-        Response::Done { notice, lines } => Ok(released::adjusted(notice, lines)),
+        Response::Done { lines, .. } => Ok(lines),
         other => Err(Failure::of(other)),
     }
 }
 
-/// Raises the feature level. An older `repld` takes its own level for the highest, and says nothing.
+/// Raises the feature level.
 pub(super) fn upgrade(node: &Node, timeout_ms: u64) -> Result<(), Failure> {
     let bar = || Waiting::start("upgrade", timeout_ms);
-    send_with_bar(bar, node, &Request::Upgrade { timeout_ms })?;
-    if let Some(report) = optional_report(node)
-        && report.version != env!("CARGO_PKG_VERSION")
-        && let Some(level) = report.feature_level.filter(|level| *level < FEATURE_LEVEL)
-    {
-        eprintln!(
-            "replctl: the feature level is only {level} of {FEATURE_LEVEL}, because {} still runs \
-             repld {}; replctl check names the remaining steps",
-            node.name, report.version
-        );
-    }
-    Ok(())
+    send_with_bar(bar, node, &Request::Upgrade { timeout_ms })
 }
 
 /// Fails if a running node would load more than its secret and `[tls]`.

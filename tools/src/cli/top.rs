@@ -47,7 +47,7 @@ struct TopJson<'a> {
     top: &'a Top,
 }
 
-/// A node's report and counters. An older node has no counters.
+/// A node's report and counters. `repl-witness` has no counters.
 type Reading = ReplyWith<Option<Counters>>;
 
 /// The connection to one node.
@@ -64,7 +64,7 @@ impl Source {
             return Err(why.clone());
         }
         let connect = || connect(config, here, to);
-        let reading = self.link.ask(config, connect, Some(Look::Latest), counters);
+        let reading = self.link.ask(connect, Some(Look::Latest), counters);
         reading.inspect_err(|why| {
             self.silence = Some((why.clone(), Instant::now() + RETRY_PAUSE));
         })
@@ -97,9 +97,7 @@ fn measured<'a>((before, now): (&Reading, &'a Reading)) -> Measured<'a> {
     let (report, counters) = now.as_ref().map_err(|silence| silence.why.clone())?;
     let name = &report.node;
     match (before, counters) {
-        (_, None) => Err(format!(
-            "{name} runs an older version, which has no counters; upgrade it"
-        )),
+        (_, None) => Err(format!("{name} has no counters")),
         (Ok((earlier, Some(before))), Some(now)) if earlier.started_ms == report.started_ms => {
             Ok((report, now.since(before)))
         }

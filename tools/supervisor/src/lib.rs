@@ -59,6 +59,3 @@ pub use planted::{Bug, plant};
 pub use provider::{Access, Call, Owner, Reply, Route};
 pub use retreat::Standing;
 pub use time::Moment;
-
-/// The name under which the simulators of released versions import [`ObservedService`].
-pub type ServiceView = ObservedService;

@@ -75,7 +75,7 @@ fn ask(
     let connect = || connect(config, me, node);
     let (report, answer) = connection
         .link
-        .ask(config, connect, Some(Look::Latest), last_hour)?;
+        .ask(connect, Some(Look::Latest), last_hour)?;
     if let Some(Response::LastHour(minutes)) = answer {
         (connection.last_hour, connection.hour_read_at) = (minutes.into(), Some(Instant::now()));
     }

@@ -86,9 +86,9 @@ pub(super) struct Line {
     pub(super) time: String,
     pub(super) weight: Weight,
     pub(super) text: String,
-    /// The length of the service's outage whose end this line reports. 0.4.0 does not send it.
+    /// The length of the service's outage whose end this line reports.
     pub(super) outage_ms: Option<u64>,
-    /// How long the reported state lasted, if it has ended. 0.4.0 does not send it.
+    /// How long the reported state lasted, if it has ended.
     pub(super) lasted_ms: Option<u64>,
 }
 

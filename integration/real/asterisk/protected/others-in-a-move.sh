@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154,SC2034
-# A move needs no lock that another account can hold, and keeps a share inside a directory.
+# A move keeps a share inside a directory.
 share=/var/spool/asterisk/monitor file=/etc/asterisk/udptl.conf dead=/var/spool/asterisk/dead
 has_share() { both "grep -x \$(hostname) $share/host && [ -e $share/more/file ] && grep -x mounted $file"; }
 # is_released HOST: no process has the volume mounted, not even in a sandbox
@@ -12,21 +12,7 @@ both "echo mounted > /run/file && mount --bind /run/file $file"
 run "$standby" "mkdir $dead && systemd-run -u dead sh -c 'exec 3<> /dev/fuse &&
     mount -i -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0 dead $dead && exec sleep infinity'"
 wait_for 10 "the dead file system is mounted" on "$standby" "grep -q $dead /proc/mounts"
-device=$(on "$active" "find /run/replicator -name 'data.*.dev' | grep .") || die "the device has another name"
-device=${device//$active/$standby}
-run "$standby" "cat > /tmp/hold.pl" << 'END'
-use Socket;
-for (@ARGV) {
-    socket(my $s, AF_UNIX, SOCK_STREAM, 0);
-    bind($s, pack_sockaddr_un("\0replctl-attach:$_") =~ s/\0+$//r) or die;
-    listen($s, 9) if @held;
-    push @held, $s;
-}
-sleep;
-END
-run "$standby" "systemd-run -u holder -p User=nobody perl /tmp/hold.pl $device ${device%/*}/nbd.sock:data"
-wait_for 10 "nobody has both names" on "$standby" "[ \$(grep -c @replctl-attach /proc/net/unix) = 2 ]"
-run "$standby" "replctl move $standby && systemctl stop holder"
+run "$standby" "replctl move $standby"
 has_share
 is_released "$active"
 reports "$standby" "the volume hides the file system on $dead"

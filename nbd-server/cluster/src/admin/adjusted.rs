@@ -1,7 +1,4 @@
 //! The outcome of `adjust`, as `repld` and the other hosts send it.
-//!
-//! Versions up to 0.6.0 read only the texts, so the words by which they decide must stay. The module
-//! `released` of the tools has them.
 
 use std::fmt::Display;
 use std::path::PathBuf;

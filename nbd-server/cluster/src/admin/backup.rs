@@ -139,7 +139,7 @@ pub struct BackupStatus {
     pub overdue_at_ms: u64,
     /// Whether `replctl backup` is running on this host.
     pub running: bool,
-    /// This host's repository. Null with a `command`, before the first attempt, and from 0.3.0.
+    /// This host's repository. Null with a `command`, and before the first attempt.
     pub storage: Option<Storage>,
 }
 

@@ -16,8 +16,7 @@ use super::protocol::{Request, Response};
 use super::repeats::Codec;
 use super::votes::{DECISION_TIMEOUT, Decision};
 use super::{
-    AdminError, ExitCode, Finding, LineBuffer, LineError, Report, Silence, Status, lookup, remote,
-    to_line,
+    AdminError, Finding, LineBuffer, LineError, Report, Silence, Status, lookup, remote, to_line,
 };
 use crate::config::{Config, Node};
 use crate::host::lock::{self, User};
@@ -189,8 +188,8 @@ impl Client {
     /// Sends a request, unless the wrong node is connected. [`Client::receive`] reads the answers.
     pub fn submit(&mut self, request: &Request) -> Result<(), ClientError> {
         // The answers to these two requests name their node. Before any other request, check the
-        // node with `status`, which every version supports. The same connection is used, so the
-        // request reaches the process that was checked.
+        // node with `status`. The same connection is used, so the request reaches the process that
+        // was checked.
         let names_node = matches!(request, Request::Status | Request::Watch);
         if self.expected.is_some() && !names_node {
             self.write(&Request::Status)?;
@@ -203,7 +202,7 @@ impl Client {
         self.write(request)
     }
 
-    /// Makes repeated requests and answers cheap, if the node's version can. `report` must have come
+    /// Makes repeated requests and answers cheap, if the node can do so. `report` must have come
     /// on this connection, and no request may be open.
     pub fn omit_repeats(&mut self, report: &Report) -> Result<(), ClientError> {
         let is_supported = report
@@ -330,21 +329,15 @@ impl Client {
         self.receive(Some(ANSWER_TIMEOUT))
     }
 
-    /// Sends a request that came with feature level 2 or later, and may take the time `work`.
-    /// Returns `None` if this `repld` has none of these requests.
-    pub(crate) fn request_if_supported(
+    /// Sends a request that may take the time `work`, and returns its answer.
+    pub(crate) fn request_with_work(
         &mut self,
         request: &Request,
         work: Duration,
-    ) -> Result<Option<Response>, ClientError> {
-        match self.request(&Request::Status)? {
-            Response::Status(report) if report.started_ms.is_some() => self.write(request)?,
-            refusal @ Response::Error(_) => return Ok(Some(refusal)),
-            _ => return Ok(None),
-        }
+    ) -> Result<Response, ClientError> {
+        self.submit(request)?;
         let work = work.min(Duration::from_secs(1 << 30));
         self.receive(Some(work + self.timeout.unwrap_or(ANSWER_TIMEOUT)))
-            .map(Some)
     }
 }
 
@@ -355,16 +348,11 @@ impl Decision {
     /// The outer error if `repld` does not answer, and the inner one if it refuses.
     pub fn send(self, admin: &mut Client) -> Result<Result<(), AdminError>, ClientError> {
         let request = Request::Decide { decision: self };
-        Ok(
-            match admin.request_if_supported(&request, DECISION_TIMEOUT)? {
-                Some(Response::Done { .. }) => Ok(()),
-                Some(Response::Error(error)) => Err(error),
-                _ => Err(AdminError::new(
-                    ExitCode::Failed,
-                    "the running repld is too old for this command: restart it",
-                )),
-            },
-        )
+        match admin.request_with_work(&request, DECISION_TIMEOUT)? {
+            Response::Done { .. } => Ok(Ok(())),
+            Response::Error(error) => Ok(Err(error)),
+            _ => Err(ClientError::Closed),
+        }
     }
 }
 

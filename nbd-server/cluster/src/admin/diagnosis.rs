@@ -22,7 +22,7 @@ pub struct Diagnosis {
     pub(crate) can_succeed_alone: bool,
     /// Whether this node is no member, and a promotion would make it one again.
     pub can_return: bool,
-    /// The names that vote. Empty up to 0.4.0, and while the node knows no membership.
+    /// The names that vote. Empty while the node knows no membership.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) voters: Vec<String>,
     /// The voters whose journals count for commits.
@@ -31,7 +31,7 @@ pub struct Diagnosis {
     /// The voters that run with other disks than those that count.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) recreated: Vec<String>,
-    /// The node's own replication addresses in the config that it runs with. Empty up to 0.4.0.
+    /// The node's own replication addresses in the config that it runs with.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<SocketAddr>,
     /// The addresses that the node knows of each connected peer that runs with another config.
@@ -41,11 +41,11 @@ pub struct Diagnosis {
     pub can_push: bool,
     /// Whether the node has the request `omit-repeats`.
     pub can_omit_repeats: bool,
-    /// Whether the steps of the node's findings have their actions.
+    /// Always `true`. Without it, 0.7.0 guesses the actions of the findings' steps.
     pub(super) has_actions: bool,
     pub(crate) last_host: Option<LastHost>,
     /// The number of connections that this process has had to the other of two voters. `None` with
-    /// other voters, and up to 0.6.0.
+    /// other voters.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partner_connections: Option<u64>,
     /// On `repl-witness`, the name by which its commands know the cluster.

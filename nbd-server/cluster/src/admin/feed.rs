@@ -1,8 +1,6 @@
 //! Gets a node's report with its host's facts: once, or as a stream. Every view of the cluster is
 //! built from these replies. The functions block.
 
-mod released;
-
 use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
@@ -10,7 +8,6 @@ use super::client::{Client, ClientError};
 use super::facts::Facts;
 use super::protocol::{Request, Response};
 use super::{Report, Role, Silence, SilenceKind};
-use crate::config::Config;
 
 /// How long a node waits for its observers before it answers with their earlier results.
 pub const OBSERVERS_WAIT: Duration = Duration::from_secs(1);
@@ -18,8 +15,8 @@ pub const OBSERVERS_WAIT: Duration = Duration::from_secs(1);
 const LATE: Duration = Duration::from_secs(2);
 /// The pause between two connections grows by this much.
 const PAUSE_STEP: Duration = Duration::from_secs(1);
-/// How long the facts of a node that cannot push them are used.
-const RELEASED_RENEWAL: Duration = Duration::from_secs(5);
+/// How long a connection is used that brings no facts, as one to `repl-witness`.
+const WATCH_RENEWAL: Duration = Duration::from_secs(5);
 
 /// A node's report, or the reason why there is none.
 pub type Reply = Result<Report, Silence>;
@@ -58,9 +55,9 @@ pub fn status(client: &mut Client) -> Reply {
 ///
 /// # Errors
 /// The reason why the node sends no status.
-pub fn ask(config: &Config, client: &mut Client, look: Look) -> Reply {
+pub fn ask(client: &mut Client, look: Look) -> Reply {
     let mut report = status(client)?;
-    add_facts(config, client, &mut report, look)?;
+    add_facts(client, &mut report, look)?;
     Ok(report)
 }
 
@@ -68,15 +65,10 @@ pub fn ask(config: &Config, client: &mut Client, look: Look) -> Reply {
 ///
 /// # Errors
 /// The reason why the node has stopped answering.
-pub fn add_facts(
-    config: &Config,
-    client: &mut Client,
-    report: &mut Report,
-    look: Look,
-) -> Result<(), ClientError> {
+pub fn add_facts(client: &mut Client, report: &mut Report, look: Look) -> Result<(), ClientError> {
     let has_facts = report.role != Role::Witness;
     let facts = match look {
-        _ if !report.can_push() => has_facts.then(|| released::facts(config, client, report)),
+        _ if !report.can_push() => None,
         Look::Anew => renew(client, report)?,
         Look::Latest if has_facts => request_facts(client, false)?,
         Look::Latest => None,
@@ -86,7 +78,7 @@ pub fn add_facts(
 }
 
 /// Has a node repeat its checks, and replaces `report` with the one that follows them. Returns the
-/// new facts, unless the node's version or config has none for this caller.
+/// new facts, unless the node has none for this caller.
 ///
 /// # Errors
 /// The reason why the node has stopped answering.
@@ -130,7 +122,6 @@ pub struct Pace {
 /// Passes each reply of a node to `deliver`, until that returns `false`. Unparking the thread ends a
 /// pause, and makes the next ones short.
 pub fn follow(
-    config: &Config,
     pace: Pace,
     connect: impl Fn() -> Result<Client, Silence>,
     mut deliver: impl FnMut(Reply) -> bool,
@@ -139,10 +130,7 @@ pub fn follow(
     loop {
         let began = Instant::now();
         let (reply, client) = match connect() {
-            Ok(mut client) => (
-                ask(config, &mut client, Look::Latest),
-                pace.push.map(|_| client),
-            ),
+            Ok(mut client) => (ask(&mut client, Look::Latest), pace.push.map(|_| client)),
             Err(silence) => (Err(silence), None),
         };
         if !deliver(reply.clone()) {
@@ -180,7 +168,7 @@ fn stream(
     let period_ms = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
     let (request, renewal) = match first.can_push() && first.facts != Some(Facts::default()) {
         true => (Request::Follow { period_ms }, pace.renewal),
-        false => (Request::Watch, RELEASED_RENEWAL),
+        false => (Request::Watch, WATCH_RENEWAL),
     };
     let is_open = client.omit_repeats(&first).is_ok() && client.submit(&request).is_ok();
     let mut facts = first.facts;

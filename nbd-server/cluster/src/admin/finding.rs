@@ -20,7 +20,7 @@ use super::placement::{Reach, Route};
 use super::remount::Remount;
 use super::service::{Phase, ServiceView};
 use super::undo::UndoStatus;
-use super::verdict::older::Notice;
+use super::verdict::texts::Notice;
 use super::votes::Votes;
 use super::{
     Advice, Code, Diagnosis, Health, RestartStatus, Status, WriteLeaseStatus, WriterStatus,
@@ -111,7 +111,7 @@ impl Finding {
     }
 
     /// Adds steps, in the order in which to run them. Screens show them in place of `remedy`, which
-    /// remains for logs and for released programs.
+    /// remains for logs and for scripts.
     #[must_use]
     pub fn with_advice(mut self, advice: impl IntoIterator<Item = Advice>) -> Self {
         self.advice.extend(advice);
@@ -270,7 +270,7 @@ impl Report {
         self.write_leases.iter().filter(|lease| lease.rewinding)
     }
 
-    /// Whether the node's version pushes its facts and the state of its service.
+    /// Whether the node pushes its facts and the state of its service. `repl-witness` does not.
     #[must_use]
     pub fn can_push(&self) -> bool {
         self.diagnosis.as_ref().is_some_and(|codes| codes.can_push)
@@ -361,7 +361,7 @@ pub struct ServiceState {
     pub maintenance: bool,
     /// Whether an operator has stopped the service.
     pub stopped: bool,
-    /// Whether this host's `auto-failover` is too old to follow these two orders.
+    /// Always `false`. Scripts may read the key.
     pub ignores_orders: bool,
     /// The state of the service on this host; null if `auto-failover` does not run.
     pub phase: Option<Phase>,
@@ -389,7 +389,7 @@ impl From<&ServiceView> for ServiceState {
         Self {
             maintenance: orders.maintenance.is_on,
             stopped: orders.stopped.is_on,
-            ignores_orders: report.is_some_and(|report| report.orders.is_none()),
+            ignores_orders: false,
             calls: report.and_then(|report| report.calls.clone()?.result.ok()),
             recovers_calls: report.and_then(|report| report.recovers_calls),
             returning_calls: report.and_then(|report| report.returning_calls),

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use super::AdminError;
 use super::client::{Client, ClientError};
 pub use super::protocol::HoldId;
 use super::protocol::{Request, Response};
-use super::{AdminError, ExitCode};
 
 /// The answer of `repld`, or the reason why there is none.
 type Answer<T> = Result<Result<T, AdminError>, ClientError>;
@@ -23,12 +23,10 @@ pub fn begin(
         timeout_ms,
         limit_ms,
     };
-    Ok(
-        match admin.request_if_supported(&request, Duration::from_millis(timeout_ms))? {
-            Some(Response::Held { id, notice }) => Ok((id, notice)),
-            other => Err(refusal(other)),
-        },
-    )
+    match admin.request_with_work(&request, Duration::from_millis(timeout_ms))? {
+        Response::Held { id, notice } => Ok(Ok((id, notice))),
+        other => refusal(other),
+    }
 }
 
 /// Ends a hold. `repld` refuses unless the hold has lasted until now.
@@ -36,20 +34,15 @@ pub fn begin(
 /// # Errors
 /// Fails if `repld` does not answer.
 pub fn end(admin: &mut Client, id: HoldId) -> Answer<()> {
-    Ok(
-        match admin.request_if_supported(&Request::EndHold { id }, Duration::ZERO)? {
-            Some(Response::Done { .. }) => Ok(()),
-            other => Err(refusal(other)),
-        },
-    )
+    match admin.request_with_work(&Request::EndHold { id }, Duration::ZERO)? {
+        Response::Done { .. } => Ok(Ok(())),
+        other => refusal(other),
+    }
 }
 
-fn refusal(reply: Option<Response>) -> AdminError {
+fn refusal<T>(reply: Response) -> Answer<T> {
     match reply {
-        Some(Response::Error(error)) => error,
-        _ => AdminError::new(
-            ExitCode::Failed,
-            "this repld is too old for a hold with a time limit: restart it with the installed version",
-        ),
+        Response::Error(error) => Ok(Err(error)),
+        _ => Err(ClientError::Closed),
     }
 }

@@ -164,9 +164,9 @@ pub struct Inventory {
     pub section: String,
     /// The progress of `replctl protect`.
     pub step: Step,
-    /// Empty unless the query wants them. `None` from a version that has none.
-    pub traits: Option<Traits>,
-    /// A checksum for each top-level key of the config file. Empty from an older version.
+    /// Empty unless the query wants them.
+    pub traits: Traits,
+    /// A checksum for each top-level key of the config file.
     pub settings: BTreeMap<String, u32>,
     /// The sections of that file whose changes wait for `adjust`. Only a current `repld` knows them.
     pub not_loaded: Option<BTreeSet<String>>,

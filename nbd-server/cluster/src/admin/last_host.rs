@@ -27,7 +27,7 @@ impl LastHost {
         }
     }
 
-    /// Returns `None` for a version that refuses the key `continue_alone`.
+    /// Returns `None` for a report without a diagnosis.
     #[must_use]
     pub fn of(report: &Report) -> Option<Self> {
         report.diagnosis.as_ref()?.last_host

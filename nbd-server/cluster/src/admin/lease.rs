@@ -61,7 +61,7 @@ impl KnownRecord {
 /// The reason why a lease was not taken or released.
 #[derive(Debug, thiserror::Error)]
 pub enum LeaseError {
-    /// The resource is below feature level 2, or `repld` is an older version.
+    /// The Primary runs 0.7.0, and the resource is below feature level 2.
     #[error(
         "this resource has no write leases yet: install this version on all hosts, and run replctl \
          upgrade"
@@ -146,10 +146,10 @@ pub fn resume(admin: &mut Client, timeout: Duration) -> Result<(), LeaseError> {
 }
 
 fn call(admin: &mut Client, request: &Request, timeout: Duration) -> Result<Response, LeaseError> {
-    match admin.request_if_supported(request, timeout)? {
-        None | Some(Response::NoLeases {}) => Err(LeaseError::Unsupported),
-        Some(Response::Error(error)) => Err(LeaseError::Refused(error)),
-        Some(reply) => Ok(reply),
+    match admin.request_with_work(request, timeout)? {
+        Response::NoLeases {} => Err(LeaseError::Unsupported),
+        Response::Error(error) => Err(LeaseError::Refused(error)),
+        reply => Ok(reply),
     }
 }
 

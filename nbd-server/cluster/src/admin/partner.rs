@@ -18,7 +18,7 @@ pub struct Partner {
 }
 
 impl Partner {
-    /// Returns `None` also for a version that lacks the rules F4 and F5.
+    /// Returns `None` unless the node is one of two voters.
     #[must_use]
     pub fn of(report: &Report) -> Option<Self> {
         let diagnosis = report.diagnosis.as_ref()?;

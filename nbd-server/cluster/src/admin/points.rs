@@ -34,8 +34,6 @@ pub enum Offer {
     },
     /// The node stores no data.
     Witness,
-    /// The node runs a version without undo.
-    Older,
     /// The node or its undo file does not answer.
     Unknown {
         /// The cause and the remedy.
@@ -57,7 +55,6 @@ impl Offer {
                 format!("no points, because the undo file has failed: {reason}; see replctl status")
             }
             Self::Witness => "a witness has no points".into(),
-            Self::Older => "runs an older version, which has no undo".into(),
             Self::Unknown { reason } => reason.clone(),
         })
     }

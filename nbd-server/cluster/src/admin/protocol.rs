@@ -201,7 +201,7 @@ pub enum Request {
         dry_run: bool,
         /// How long volumes may take to come or to grow, in milliseconds.
         timeout_ms: u64,
-        /// Whether the operator has confirmed a loss of undo points. Older versions refuse the key.
+        /// Whether the operator has confirmed a loss of undo points.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         discard_points: bool,
         /// The peers that the new config need not reach. Versions up to 0.7.0 refuse the key.
@@ -491,7 +491,7 @@ pub enum Response {
     Done {
         /// Additional information for the operator, for example that the quorum is now lost.
         notice: Option<String>,
-        /// The notice of `adjust` as data. Versions up to 0.6.0 neither send nor read it.
+        /// The notice of `adjust` as data.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         lines: Vec<Line>,
     },

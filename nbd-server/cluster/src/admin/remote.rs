@@ -1,10 +1,10 @@
 //! Requests to the `repld` of another host, at its replication address: the admin protocol, and the
 //! report that this host's `repld` has exited.
 //!
-//! The client opens with a [`Query`]. A node that supports remote status answers with a normal
-//! hello. The connection then carries the admin protocol, limited to `status`, `watch`, the I/O
-//! counters, the undo points and the state of the service; a node with `repld` may also read the
-//! host's facts, and a data node may move the service. An older node refuses and closes the connection.
+//! The client opens with a [`Query`]. The node answers with a normal hello. The connection then
+//! carries the admin protocol, limited to `status`, `watch`, the I/O counters, the undo points and
+//! the state of the service; a node with `repld` may also read the host's facts, and a data node
+//! may move the service.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -59,9 +59,8 @@ pub fn tell_end(config: &Config, from: &Node, to: &Node, epoch: u64) -> Result<(
 fn status_query(config: &Config, from: &Node, to: &Node) -> Hello {
     let mut hello = hello::between(config, &from.name, &to.name);
     hello.nodes = NodeList::default();
-    // With a matching resource, an older node treats the query as a fault of its peer `from`, shows
-    // it in its status and logs it every time. `greet` checks the answering node's identity
-    // instead. `repl-witness` needs the name to find the cluster.
+    // `greet` checks the answering node's identity. Only `repl-witness` needs the resource's name,
+    // to find the cluster.
     if !to.runs_repl_witness() {
         hello.resource.clear();
     }

@@ -314,7 +314,7 @@ pub(super) fn enrol(config: &Config, host: &str, witness: &Node) -> Advice {
 }
 
 /// Gives a witness an empty state, and admits it. `cluster` is the name that `repl-witness` has for
-/// the cluster, which a released version does not report.
+/// the cluster, if the witness has answered.
 pub(super) fn reset_witness(
     config: &Config,
     witness: &Node,

@@ -81,8 +81,8 @@ pub struct ServiceReport {
     pub failures: u64,
     /// The move that `replctl auto-failover` has received, once it has no promotion in progress.
     pub accepted: Option<Move>,
-    /// The orders that `replctl auto-failover` follows. `None` from a version without orders.
-    pub orders: Option<Orders>,
+    /// The orders that `replctl auto-failover` follows.
+    pub orders: Orders,
     /// How well this host could run the service.
     pub fitness: Fitness,
     /// This host's connections to the networks beside that of the phones.
@@ -103,10 +103,9 @@ pub struct ServiceReport {
     pub is_silenced: bool,
     /// The faults that end no call, such as a stopped web server, as one text with their remedies.
     pub impairment: Option<String>,
-    /// Each of those faults by itself. `None` from versions up to 0.6.0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub impairments: Option<Vec<String>>,
-    /// `None` from a version that has only the texts, so read this with [`Self::causes()`].
+    /// Each of those faults by itself.
+    pub impairments: Vec<String>,
+    /// The causes of `impairment` and `failure`. `None` without `[service]`.
     pub causes: Option<Causes>,
     /// The calls on this host. `None` if the service does not count them.
     pub calls: Option<CallCount>,
@@ -124,7 +123,7 @@ pub struct ServiceReport {
     pub routing: Option<Routing>,
     /// The state of the service's files outside the volumes.
     pub files: FilesReport,
-    /// The state of the service's offer. `None` without `[service]`, and from an older version.
+    /// The state of the service's offer. `None` without `[service]`.
     pub offer: Option<OfferReport>,
     /// The hardware addresses with which this host could answer for a virtual address.
     pub hardware: Vec<super::hardware::HardwareAddress>,
@@ -254,16 +253,15 @@ impl ServiceReport {
 
     /// Adds faults that end no call.
     pub fn impair(&mut self, faults: impl IntoIterator<Item = String>) {
-        let all = self.impairments.get_or_insert_default();
+        let all = &mut self.impairments;
         all.extend(faults);
         self.impairment = (!all.is_empty()).then(|| all.join("; "));
     }
 
-    /// Returns the causes of `impairment` and `failure`, from a report of any version.
+    /// Returns the causes of `impairment` and `failure`.
     #[must_use]
     pub fn causes(&self) -> Causes {
-        let from_texts = || Causes::from_texts(self.impairment.as_deref(), self.failure.as_deref());
-        self.causes.clone().unwrap_or_else(from_texts)
+        self.causes.clone().unwrap_or_default()
     }
 
     /// Whether the service runs, and passes its checks.
@@ -287,11 +285,11 @@ pub struct ServiceView {
     pub awaits_count: bool,
     /// The task for which a command waits.
     pub offer_task: Option<Task>,
-    /// This node's copy of the operator's orders. `None` from a version without orders.
+    /// This node's copy of the operator's orders. `None` only in the default view.
     pub orders: Option<Orders>,
     /// Whether that copy is durable.
     pub storage: Storage,
-    /// Whether this version of `repld` reads [`ServiceReport::networks`].
+    /// Always `true`. Without it, the `auto-failover` of 0.7.0 reports a lost network twice.
     pub reads_networks: bool,
     /// How much this host differs from the last active one, for the order of promotion.
     pub handicap: u8,

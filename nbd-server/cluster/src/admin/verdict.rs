@@ -13,7 +13,7 @@
 //! - [`pacemaker`] adds Pacemaker's view of a service that it runs.
 //! - [`unused`] tells a disk that nothing needs from an outage.
 //! - [`notices`] chooses the nodes' hints that are shown beside them.
-//! - [`older`] reads the reports of released nodes, and the texts of the released status.
+//! - [`texts`] takes apart the texts of a status.
 
 mod causes;
 mod cluster_view;
@@ -22,7 +22,6 @@ mod harm;
 mod interruption;
 mod moving;
 mod notices;
-pub(super) mod older;
 mod outage;
 mod pacemaker;
 mod pacemaker_view;
@@ -34,6 +33,7 @@ mod stopping;
 mod summary;
 #[cfg(test)]
 pub mod tests;
+pub(super) mod texts;
 mod unused;
 mod words;
 
@@ -71,7 +71,7 @@ pub struct Cause {
     #[serde(skip)]
     harm: Harm,
     #[serde(skip)]
-    quote: Option<Quote>,
+    quoted_silence: Option<String>,
     #[serde(skip)]
     remount: Option<Box<Remount>>,
     /// For a cause that counts against the next host, a few words that follow "NODE is".
@@ -83,15 +83,6 @@ pub struct Cause {
     /// The config keys whose difference this cause explains.
     #[serde(skip)]
     keys: &'static [&'static str],
-}
-
-/// A text about a node that a cause includes, so that a screen need not repeat it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Quote {
-    /// The node's own reason for its health.
-    Reason,
-    /// The error of the query that this node has not answered.
-    Silence(String),
 }
 
 /// The order of the causes.
@@ -130,7 +121,7 @@ impl Cause {
             advice: Vec::new(),
             urgency,
             harm: Harm::HostFault,
-            quote: None,
+            quoted_silence: None,
             remount: None,
             state: String::new(),
             remedy: String::new(),
@@ -179,21 +170,18 @@ impl Cause {
         self.harm.answers().drill == Answer::Refuses
     }
 
-    fn quoting(self, quote: Quote) -> Self {
-        let quote = Some(quote);
-        Self { quote, ..self }
-    }
-
-    /// Whether the text includes the reason that `node` gives for its health.
-    #[must_use]
-    pub fn quotes_reason_of(&self, node: &str) -> bool {
-        self.quote == Some(Quote::Reason) && self.is_of(node)
+    fn quoting_silence_of(self, node: &str) -> Self {
+        let quoted_silence = Some(node.to_owned());
+        Self {
+            quoted_silence,
+            ..self
+        }
     }
 
     /// Whether the text includes the error of the query to `node`.
     #[must_use]
     pub fn quotes_silence_of(&self, node: &str) -> bool {
-        matches!(&self.quote, Some(Quote::Silence(name)) if name == node)
+        self.quoted_silence.as_deref() == Some(node)
     }
 
     fn with(mut self, advice: impl IntoIterator<Item = Advice>) -> Self {
@@ -223,7 +211,7 @@ pub struct Judgement {
     /// How many of the other nodes, in any combination, may fail without stopping I/O; null if no
     /// node serves.
     pub may_fail: Option<usize>,
-    /// The summary, the causes and their first steps as one line, for logs and released scripts.
+    /// The summary, the causes and their first steps as one line, for logs and scripts.
     pub text: String,
     /// The verdict in one short line.
     pub summary: String,

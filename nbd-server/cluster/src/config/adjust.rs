@@ -224,12 +224,6 @@ impl Config {
         Ok(nodes)
     }
 
-    /// Whether the node indexes are the same as after a fresh start. A peer whose version sends no
-    /// node list assumes that order, so it can only be accepted while this holds.
-    pub fn is_in_order(&self) -> bool {
-        self.nodes.is_sorted_by(|a, b| a.name < b.name) && self.nodes.iter().all(|node| !node.gone)
-    }
-
     /// Returns the indexes of all nodes in the file except `me`, sorted by node name.
     pub fn peers_of(&self, me: usize) -> Vec<usize> {
         let mut peers: Vec<_> = (0..self.nodes.len())

@@ -403,7 +403,7 @@ impl UsedDevice {
         let primary = status.and_then(|status| status.primary.as_ref());
         let is_here = primary.is_none_or(|primary| primary == name);
         let remount = self.remount(config, node);
-        // These steps are for `check`, and for released versions. The verdict plans its own.
+        // These steps are for `check`. The verdict plans its own.
         let mut commands = vec![remount.remove.clone()];
         if status.is_none() {
             commands.push(format!("systemctl start repld@{}", config.resource));

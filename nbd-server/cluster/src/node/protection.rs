@@ -154,12 +154,12 @@ pub fn inventory(config: &Config, node: &Node, query: &Query) -> Result<Inventor
         accounts: query.accounts.iter().map(find).collect(),
         spare_ids: candidates.filter(is_spare).collect(),
         section: parts.section,
-        traits: Some(if query.wants_traits {
+        traits: if query.wants_traits {
             let answer = helper::ask(&Question::Traits(query.clone()), WORK)?;
             serde_json::from_value(answer).map_err(|error| error.to_string())?
         } else {
             Traits::default()
-        }),
+        },
         step: step(node)
             .map_err(|e| format!("cannot read {}: {e}", record_path(node).display()))?,
     })

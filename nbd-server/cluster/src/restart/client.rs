@@ -38,12 +38,6 @@ impl Default for Options {
 /// The reason why a restart did not complete.
 #[derive(Debug, thiserror::Error)]
 pub enum RestartError {
-    /// The running `repld` is an older version.
-    #[error(
-        "the running repld is too old to restart in place: move the service to another node, and \
-         restart repld with systemctl"
-    )]
-    Unsupported,
     /// `repld` refused, and continues as before.
     #[error(transparent)]
     Refused(AdminError),
@@ -66,21 +60,20 @@ pub fn request(node: &Node, options: &Options) -> Result<Restarted, RestartError
         force: options.force,
     };
     let mut admin = Client::connect_to(node)?;
-    match admin.request_if_supported(&request, PREPARATION)? {
-        None => return Err(RestartError::Unsupported),
-        Some(Response::Error(error)) => return Err(RestartError::Refused(error)),
-        Some(_) => drop(admin),
+    if let Response::Error(error) = admin.request_with_work(&request, PREPARATION)? {
+        return Err(RestartError::Refused(error));
     }
+    drop(admin);
     let patience = Duration::from_millis(options.reservation_ms.into()) + MARGIN;
     let deadline = Instant::now() + patience;
     loop {
         // The old program never answers this request: it closes the connection when it ends.
         let left = deadline.saturating_duration_since(Instant::now());
         let answer = Client::connect_to(node)
-            .and_then(|mut admin| admin.request_if_supported(&Request::AwaitRestart, left));
+            .and_then(|mut admin| admin.request_with_work(&Request::AwaitRestart, left));
         match answer {
-            Ok(Some(Response::Restarted(restarted))) => return Ok(restarted),
-            Ok(Some(Response::Error(error))) => return Err(RestartError::Failed(error)),
+            Ok(Response::Restarted(restarted)) => return Ok(restarted),
+            Ok(Response::Error(error)) => return Err(RestartError::Failed(error)),
             _ if Instant::now() < deadline => sleep(PAUSE),
             _ => {
                 let text = format!(

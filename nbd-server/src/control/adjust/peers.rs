@@ -195,23 +195,6 @@ impl Reload<'_> {
         Ok(())
     }
 
-    /// Refuses to change the node list while an old peer is connected. That version identifies
-    /// nodes by their position in the file, so it needs the same list.
-    pub(super) fn check_old_peers(
-        &self,
-        active: &Config,
-        config: &Config,
-    ) -> Result<(), AdminError> {
-        let peers = active.peers_of(self.cx.me);
-        match peers.iter().find(|n| self.parts.link(**n).lacks_node_list) {
-            Some(old) if active.digest() != config.digest() => Err(refused(format!(
-                "{} runs an older version, which requires all nodes to start with the same config file: upgrade it first",
-                active.nodes[*old].name
-            ))),
-            _ => Ok(()),
-        }
-    }
-
     /// Refuses to require TLS while a peer is connected in clear text, which would cut that peer
     /// off.
     pub(super) fn check_clear_peers(

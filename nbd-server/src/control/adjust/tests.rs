@@ -149,7 +149,7 @@ fn only_the_primary_grows_a_volume_and_nobody_shrinks_or_removes_one() {
 }
 
 #[test]
-fn a_reload_does_not_cut_off_a_peer_in_clear_text_or_of_an_old_version() {
+fn a_reload_does_not_cut_off_a_peer_in_clear_text() {
     let bench = Bench::new(2);
     let (trust, text) = (Trust::new(&bench.cx, None), &bench.site.text);
     let accepts = |link: LinkState, text: &str| {
@@ -159,13 +159,6 @@ fn a_reload_does_not_cut_off_a_peer_in_clear_text_or_of_an_old_version() {
         };
         reload(&bench, &trust, &parts, text, true).0.is_ok()
     };
-    let old = || LinkState {
-        lacks_node_list: true,
-        ..LinkState::default()
-    };
-    let moved = text.replace(":7002", ":7003");
-    assert!(accepts(old(), text) && accepts(LinkState::default(), &moved));
-    assert!(!accepts(old(), &moved));
 
     let link = |is_encrypted| LinkState {
         is_encrypted,

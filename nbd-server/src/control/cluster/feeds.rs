@@ -137,7 +137,7 @@ impl Feeds {
                 0 => Err("the feed has ended".to_owned().into()),
                 _ => Client::query_remote(&config, &config.nodes[me], &config.nodes[peer]),
             };
-            feed::follow(&config, pace, connect, |mut reply| {
+            feed::follow(pace, connect, |mut reply| {
                 // A stranger's witness must not pass for a host.
                 if reply
                     .as_ref()

@@ -16,8 +16,6 @@ pub(crate) struct LinkState {
     pub(crate) is_encrypted: Option<bool>,
     /// The digest of the config in the peer's latest hello.
     pub(crate) digest: Option<[u8; 16]>,
-    /// Whether the peer is connected and too old to translate node numbers.
-    pub(crate) lacks_node_list: bool,
     /// Whether the peer is neither dialled nor accepted.
     pub(crate) stands_alone: bool,
     /// The reason and the remedy, in case the peer is StandAlone.

@@ -134,7 +134,6 @@ impl Link {
             socket: self.socket.get(),
             is_encrypted: self.is_encrypted(),
             digest: self.digest.get(),
-            lacks_node_list: self.lacks_node_list(),
             stands_alone: !self.wanted.get(),
             standalone_reason: self.standalone_reason(),
             reason: self.reason.borrow().clone(),
@@ -161,11 +160,6 @@ impl Link {
     /// Returns whether the peer is connected and its config has other nodes, roles or addresses.
     pub(super) fn differs_from(&self, digest: [u8; 16]) -> bool {
         self.up.get() && self.digest.get() != Some(digest)
-    }
-
-    /// Returns whether the peer is connected and too old to translate node numbers.
-    pub(super) fn lacks_node_list(&self) -> bool {
-        self.up.get() && self.numbers.get().is_none()
     }
 
     /// Returns whether the connection is encrypted, or `None` without a connection.

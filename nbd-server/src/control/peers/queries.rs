@@ -26,9 +26,7 @@ pub(super) async fn compare(peers: Rc<Peers>) {
             let link = &peers.links[peer];
             let due = adjusted || link.differs_from(peers.cx.digest()) || peers.could_encrypt(peer);
             let due = due && link.up.get();
-            if due
-                && !link.lacks_node_list()
-                && let Err(error) = query(&peers, peer, Query::Config, config.node_list()).await
+            if due && let Err(error) = query(&peers, peer, Query::Config, config.node_list()).await
             {
                 let name = peers.name_at(peer);
                 tracing::debug!("cannot compare the config with {name}: {error}");

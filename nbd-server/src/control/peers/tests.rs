@@ -64,15 +64,11 @@ fn the_facts_of_a_connection_end_with_it() {
     link.digest.set(Some([0; 16]));
     let facts = || {
         let state = peers.state(1);
-        (
-            state.is_encrypted,
-            state.lacks_node_list,
-            state.notice.is_some(),
-        )
+        (state.is_encrypted, state.notice.is_some())
     };
-    assert_eq!(facts(), (Some(false), true, true));
+    assert_eq!(facts(), (Some(false), true));
     peers.on_down(NodeId(1), 0);
-    assert_eq!(facts(), (None, false, false));
+    assert_eq!(facts(), (None, false));
 }
 
 #[test]

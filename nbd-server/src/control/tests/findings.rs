@@ -57,7 +57,7 @@ fn a_renewed_report_shows_each_step_of_protect_at_once() {
     healthy(&daemon);
     let shows = |words: &str| {
         let mut client = Client::connect_to(node).unwrap();
-        let report = feed::ask(&config, &mut client, Look::Anew).unwrap();
+        let report = feed::ask(&mut client, Look::Anew).unwrap();
         report.health_reason.contains(words)
     };
     assert!(!shows("protect"));

@@ -52,7 +52,6 @@ impl NodeLink {
     /// Requests the status, then runs `more`, and adds the host's `facts` if they are wanted.
     pub fn ask<T>(
         &mut self,
-        config: &Config,
         connect: impl Fn() -> Result<Client, Silence>,
         facts: Option<Look>,
         more: impl Fn(&mut Client, &Report) -> Result<T, Silence>,
@@ -61,9 +60,9 @@ impl NodeLink {
         let mut ask_on = |mut client| {
             let mut report = feed::status(&mut client)?;
             let extra = more(&mut client, &report)?;
-            // The facts come last, because an older node may close the connection over them.
+            // The facts come last, because a node whose config lacks this host may refuse them.
             if let Some(look) = facts {
-                feed::add_facts(config, &mut client, &mut report, look)?;
+                feed::add_facts(&mut client, &mut report, look)?;
             }
             self.0 = Some(client);
             Ok((report, extra))
@@ -92,7 +91,7 @@ pub fn gather<'a, T: Send>(
 ) -> Vec<(&'a Node, ReplyWith<T>)> {
     ask_each(nodes, |to| {
         let connect = || connect(config, me, to);
-        (to, NodeLink::default().ask(config, connect, facts, &more))
+        (to, NodeLink::default().ask(connect, facts, &more))
     })
 }
 
@@ -172,8 +171,7 @@ pub fn connect(config: &Config, node: &Node, to: &Node) -> Result<Client, Silenc
         if to.name != node.name {
             return Err(error);
         }
-        // Fall back to the admin socket: the local address may be down, or `repld` may be too old
-        // for remote queries.
+        // Fall back to the admin socket: the local address may be down.
         Client::connect_to(node).map_err(|local| {
             let is_stopped = Silence::from(local).kind == SilenceKind::NotListening;
             let obstacle = is_stopped.then(|| obstacle_to_start(config, node));

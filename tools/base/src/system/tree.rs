@@ -115,18 +115,6 @@ impl TreeStats {
         Ok(stats)
     }
 
-    /// Returns only the users that own the roots, without a walk through a volume in use.
-    pub fn of_roots<'a>(roots: impl Iterator<Item = &'a PathBuf>) -> Self {
-        let owners = roots
-            .flat_map(fs::metadata)
-            .map(|root| (Kind::User, root.uid()))
-            .collect();
-        Self {
-            owners,
-            ..Self::default()
-        }
-    }
-
     /// Refuses unless these trees fit on the file system of `place`, where they replace `old`.
     pub fn check_room(&self, place: &Path, old: &Self, remedy: &str) -> Result<(), Failure> {
         let room = statvfs(place).map_err(|errno| cannot("measure", place)(errno.into()))?;

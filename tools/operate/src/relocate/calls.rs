@@ -28,7 +28,7 @@ fn count(nodes: &Nodes<'_>, host: &str) -> CallCount {
     count.unwrap_or_else(|why| CallCount::now(Err(why)))
 }
 
-/// Whether the node can tell its number of calls. An older version would refuse the request.
+/// Whether the node can tell its number of calls.
 pub(super) fn is_counted(node: &NodeAnswer) -> bool {
     node.report().is_some_and(|report| report.calls.is_some())
 }

@@ -80,8 +80,8 @@ pub(super) fn without_failover(
     refuse(ExitCode::Failed, text)
 }
 
-/// Checks that the target can take over, and that every node that could race it can take part in
-/// the move. Returns the target.
+/// Checks that the target can take over, and that every node that could race it answers.
+/// Returns the target.
 pub(super) fn cluster<'a>(
     config: &Config,
     answers: &'a Answers,
@@ -112,28 +112,15 @@ pub(super) fn cluster<'a>(
     for (name, answer) in &answers.0 {
         let mut peers = answers.answering().flat_map(|node| &node.status.peers);
         let alive = peers.any(|p| p.name == *name && p.connection == Connection::Connected);
-        match answer {
-            Ok(node) if node.service.is_none() => return too_old(name),
-            Err(why) if alive => return refuse(ExitCode::Failed, why.to_string()),
-            _ => {}
+        if alive && let Err(why) = answer {
+            return refuse(ExitCode::Failed, why.to_string());
         }
     }
     Ok(target)
 }
 
-fn too_old<T>(name: &str) -> Result<T, Failure> {
-    let text = format!(
-        "{name} runs an older version, which cannot take part in a move; upgrade it first. \
-         Stopping auto-failover on the Primary also moves the service, but not to a chosen node"
-    );
-    refuse(ExitCode::Failed, text)
-}
-
 pub(super) fn runs_auto_failover(config: &Config, node: &NodeAnswer) -> Result<(), Failure> {
     let (name, resource) = (node.name(), &config.resource);
-    if node.service.is_none() {
-        return too_old(name);
-    }
     if node.report().is_some() {
         return Ok(());
     }
@@ -175,7 +162,7 @@ mod tests {
                 ..status.clone()
             }
             .into(),
-            service: Some(service.clone()),
+            service: service.clone(),
         };
         names.into_iter().zip(roles).map(answer).collect()
     }
@@ -192,7 +179,7 @@ mod tests {
     fn a_move_that_cannot_succeed_is_refused_with_its_cause() {
         check(healthy()).unwrap();
         type Change = fn(&mut [NodeAnswer]);
-        let cases: [(Change, u8, &str); 11] = [
+        let cases: [(Change, u8, &str); 9] = [
             (|n| n[1].status.status.fenced = Some(true), 10, "unfence"),
             (
                 |n| n[1].status.status.quorum = Some(false),
@@ -200,15 +187,13 @@ mod tests {
                 "no majority",
             ),
             (|n| n[1].status.status.epoch = 0, 1, "replctl promote"),
-            (|n| n[1].service = None, 1, "older version"),
-            (|n| n[2].service = None, 1, "older version"),
             (
                 |n| n[0].status.status.suspended = Suspended::User,
                 1,
                 "resume-io",
             ),
             (
-                |n| n[0].service = Some(ServiceView::default()),
+                |n| n[0].service = ServiceView::default(),
                 1,
                 "auto-failover is not running",
             ),

@@ -15,7 +15,7 @@ use repl_cluster::admin::problem::Problem;
 use repl_cluster::admin::service::ServiceReport;
 use repl_cluster::config::{Config, Node};
 use repl_cluster::tls::identity::replctl;
-use repl_service::{hosts, local};
+use repl_service::local;
 
 use super::nodes::{Answers, NodeAnswer, Nodes};
 use super::{calls, checks, first_answers, offer, unchanged};
@@ -97,7 +97,6 @@ pub fn run(
         )
         .leak(),
     );
-    let older = hosts::older_hosts(config, here);
     let (mut failed, mut hidden) = (Vec::new(), Vec::new());
     // A failure does not end the route, whose last move brings the service home.
     for host in &hosts {
@@ -107,7 +106,6 @@ pub fn run(
             known: &known,
             timeout: Duration::from_secs(args.timeout),
             when_idle,
-            has_audit: !older.contains(host),
         };
         let result = visit.run();
         hidden.extend(matches!(result, Err(Setback::Hidden(_))).then_some(host));
@@ -144,13 +142,7 @@ pub fn run(
             failed.join(" and ")
         )));
     }
-    if !older.is_empty() {
-        say(&format!(
-            "The service ran on every host, but was not audited on {}. Repeat the drill after the update.",
-            older.join(" and ")
-        ));
-        return Ok(());
-    } else if !gaps.is_empty() {
+    if !gaps.is_empty() {
         say("The service ran on every host, but the drill is incomplete.\n");
         gaps.sort();
         gaps.dedup();

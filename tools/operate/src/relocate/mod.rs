@@ -466,7 +466,7 @@ mod tests {
                         ..repl_testing::example_status()
                     }
                     .into(),
-                    service: Some(service.clone()),
+                    service: service.clone(),
                 });
                 (
                     name.to_owned(),

@@ -13,8 +13,7 @@ use repl_cluster::config::{Config, Node, NodeRole};
 /// The answer of one node.
 pub(super) struct NodeAnswer {
     pub(super) status: Report,
-    /// `None` if the node is too old to take part in a move.
-    pub(super) service: Option<ServiceView>,
+    pub(super) service: ServiceView,
 }
 
 impl NodeAnswer {
@@ -22,14 +21,14 @@ impl NodeAnswer {
         &self.status.node
     }
 
-    /// Returns the node's copy of the orders, unless its version has none.
-    pub(super) fn orders(&self) -> Option<Orders> {
-        self.service.as_ref()?.orders
+    /// Returns the node's copy of the orders.
+    pub(super) fn orders(&self) -> Orders {
+        self.service.orders.unwrap_or_default()
     }
 
     /// Returns the report of the node's `replctl auto-failover`, if that is running.
     pub(super) fn report(&self) -> Option<&ServiceReport> {
-        self.service.as_ref()?.report.as_ref()
+        self.service.report.as_ref()
     }
 }
 
@@ -60,7 +59,7 @@ impl Answers {
 
     /// Returns the newest orders of all nodes.
     pub(super) fn orders(&self) -> Orders {
-        let copies = self.answering().filter_map(NodeAnswer::orders);
+        let copies = self.answering().map(NodeAnswer::orders);
         copies.fold(Orders::default(), Orders::merged)
     }
 
@@ -90,11 +89,7 @@ impl Nodes<'_> {
     pub(super) fn look(&self, facts: Option<Look>) -> Answers {
         let nodes = self.config.nodes.iter();
         let nodes = nodes.filter(|node| node.role == NodeRole::Data);
-        let service = |client: &mut Client, report: &Report| {
-            (!report.is_version_0_1())
-                .then(|| show_service(client))
-                .transpose()
-        };
+        let service = |client: &mut Client, _: &Report| show_service(client);
         let replies = gather(self.config, self.here, nodes, facts, service).into_iter();
         Answers(Vec::from_iter(replies.map(|(node, reply)| {
             (node.name.clone(), answer_of(node, reply))
@@ -120,7 +115,7 @@ impl Nodes<'_> {
     }
 }
 
-fn answer_of(node: &Node, reply: ReplyWith<Option<ServiceView>>) -> Result<NodeAnswer, Silence> {
+fn answer_of(node: &Node, reply: ReplyWith<ServiceView>) -> Result<NodeAnswer, Silence> {
     match reply {
         Ok((status, service)) => Ok(NodeAnswer { status, service }),
         // An error on an open connection lacks the node's name.

@@ -59,7 +59,7 @@ pub(super) fn has_losses(nodes: &Nodes<'_>, host: &str) -> bool {
     offer.is_some_and(|own| losses(&own).next().is_some())
 }
 
-/// Has `host` carry out a task, unless it runs an older version.
+/// Has `host` carry out a task, unless it runs without `[service]`.
 pub(super) fn order(nodes: &Nodes<'_>, host: &str, work: Work) -> Result<(), Failure> {
     let id = getrandom::u64().map_err(|error| Failure::Failed(error.to_string()))?;
     within(TASK_TIMEOUT, || {
@@ -136,16 +136,7 @@ pub(super) fn await_comparison(nodes: &Nodes<'_>, host: &str, limit: Duration) -
             is_final,
         );
     }
-    let Some(offer) = report.map_or_else(|| Some(OfferReport::default()), |report| report.offer)
-    else {
-        let gaps = vec![format!(
-            "the older version on {host} does not test ports and trunks"
-        )];
-        return Compared {
-            gaps,
-            ..Compared::default()
-        };
-    };
+    let offer = report.and_then(|report| report.offer).unwrap_or_default();
     if let Some(outcome) = offer.outcome.as_ref().filter(|own| !own.working.is_empty()) {
         say(&format!("{host}: offers {}", outcome.working));
     } else if offer.lacks_phone_port {
@@ -192,14 +183,6 @@ pub(super) fn accept(nodes: &Nodes<'_>) -> Result<String, Failure> {
         ));
     } else if lacking.iter().any(|node| node.name() == host) {
         lacking.retain(|node| node.name() == host);
-    } else if active
-        .and_then(offer_of)
-        .and_then(|own| own.standing)
-        .is_none()
-    {
-        return Err(Failure::Failed(format!(
-            "nothing was accepted, because the older version on {host} cannot do that for a standby: update it first"
-        )));
     } else {
         order(nodes, host, Work::AcceptStandbys)?;
     }

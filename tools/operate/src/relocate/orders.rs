@@ -188,7 +188,7 @@ fn give(
     }
     let before = first_answers(nodes);
     check_manager(nodes, &before, order)?;
-    check_nodes(&before, order)?;
+    check_nodes(&before)?;
     let mut orders = before.orders();
     let switch = order.switch(&mut orders);
     *switch = set(*switch);
@@ -230,26 +230,14 @@ fn check_manager(nodes: &Nodes<'_>, answers: &Answers, order: Order) -> Result<(
     Err(Failure::Failed(text))
 }
 
-/// Refuses if no node answers, or if a running node would ignore a restriction.
-fn check_nodes(answers: &Answers, order: Order) -> Result<(), Failure> {
-    let older = answers.0.iter().filter(|(_, answer)| match answer {
-        Ok(node) => node.orders().is_none() || node.report().is_some_and(|r| r.orders.is_none()),
-        Err(_) => false,
-    });
-    let older = Vec::from_iter(older.map(|(name, _)| name.as_str())).join(" and ");
-    let has_taker = answers.answering().any(|node| node.orders().is_some());
-    if !older.is_empty() && (order.restricts() || !has_taker) {
-        return Err(Failure::Failed(format!(
-            "nothing was changed: the older version on {older} would ignore this order; \
-             update it, and restart repld and auto-failover there"
-        )));
-    }
-    match answers
+/// Refuses if no node answers.
+fn check_nodes(answers: &Answers) -> Result<(), Failure> {
+    let mut silences = answers
         .0
         .iter()
-        .find_map(|(_, answer)| answer.as_ref().err())
-    {
-        Some(why) if !has_taker => {
+        .filter_map(|(_, answer)| answer.as_ref().err());
+    match silences.next() {
+        Some(why) if answers.answering().next().is_none() => {
             let text = format!("nothing was changed, because no data node answers: {why}");
             Err(AdminError::new(ExitCode::Unreachable, text).into())
         }
@@ -263,7 +251,7 @@ fn spread(nodes: &Nodes<'_>, before: &Answers, orders: Orders) -> Result<Answers
     let send = |answers: &Answers| {
         let pending = answers
             .answering()
-            .filter(|n| storage(n, orders) == Some(Storage::Pending));
+            .filter(|n| storage(n, orders) == Storage::Pending);
         let pending = Vec::from_iter(pending);
         for node in &pending {
             // The next answers show whether the request has arrived.
@@ -285,9 +273,9 @@ fn spread(nodes: &Nodes<'_>, before: &Answers, orders: Orders) -> Result<Answers
     }
     for (name, answer) in &answers.0 {
         let problem = match answer.as_ref().map(|node| storage(node, orders)) {
-            Ok(None | Some(Storage::Durable)) => continue,
-            Ok(Some(Storage::Pending)) => "has not stored the order yet; check its disk".to_owned(),
-            Ok(Some(Storage::Failed(why))) => format!("loses the order at a reboot: {why}"),
+            Ok(Storage::Durable) => continue,
+            Ok(Storage::Pending) => "has not stored the order yet; check its disk".to_owned(),
+            Ok(Storage::Failed(why)) => format!("loses the order at a reboot: {why}"),
             Err(_) => "does not answer; it gets the order when it connects to a host that has it"
                 .to_owned(),
         };
@@ -296,13 +284,12 @@ fn spread(nodes: &Nodes<'_>, before: &Answers, orders: Orders) -> Result<Answers
     Ok(answers)
 }
 
-/// Returns how far a node has stored `orders`, or `None` if it is too old for that.
-fn storage(node: &NodeAnswer, orders: Orders) -> Option<Storage> {
-    let view = node.service.as_ref()?;
-    Some(match view.orders?.includes(orders) {
-        true => view.storage.clone(),
+/// Returns how far a node has stored `orders`.
+fn storage(node: &NodeAnswer, orders: Orders) -> Storage {
+    match node.orders().includes(orders) {
+        true => node.service.storage.clone(),
         false => Storage::Pending,
-    })
+    }
 }
 
 /// Judges the effect of `order`, which was sent as `sent`, from the answers before and after.
@@ -318,8 +305,8 @@ fn progress(
         return Err(Failure::Failed(text.to_owned()));
     }
     let lags = |node: &&NodeAnswer| {
-        let followed = node.report().and_then(|report| report.orders);
-        followed.is_some_and(|followed| !followed.includes(sent))
+        node.report()
+            .is_some_and(|report| !report.orders.includes(sent))
     };
     if let Some(node) = answers.answering().find(lags) {
         return Ok(Progress::Awaits(format!(
@@ -419,7 +406,6 @@ mod tests {
     use repl_cluster::admin::service::ServiceView;
 
     use super::*;
-    use repl_testing::assert_contains;
 
     const STOP: Order = Order::Service(StopStart::Stop);
     const START: Order = Order::Service(StopStart::Start);
@@ -434,20 +420,14 @@ mod tests {
             crate::relocate::tests::answers(roles.map(|r| Some((r, 3))), Phase::Stopped);
         for node in 0..3 {
             view(&mut answers, node).orders = Some(orders);
-            report(&mut answers, node).orders = Some(orders);
+            report(&mut answers, node).orders = orders;
         }
         change(&mut answers);
         answers
     }
 
     fn view(answers: &mut Answers, node: usize) -> &mut ServiceView {
-        answers.0[node]
-            .1
-            .as_mut()
-            .unwrap()
-            .service
-            .as_mut()
-            .unwrap()
+        &mut answers.0[node].1.as_mut().unwrap().service
     }
 
     fn report(answers: &mut Answers, node: usize) -> &mut ServiceReport {
@@ -460,7 +440,7 @@ mod tests {
             (STOP, |_| (), "Done"),
             (
                 STOP,
-                |s| report(s, 2).orders = Some(Orders::default()),
+                |s| report(s, 2).orders = Orders::default(),
                 "Awaits(\"auto-failover on pbx-c",
             ),
             (
@@ -484,17 +464,6 @@ mod tests {
             let (before, after) = (following(order, |_| ()), following(order, change));
             let found = progress(&site.config, order, before.orders(), (&before, &after));
             assert!(format!("{found:?}").contains(words), "{words}: {found:?}");
-        }
-    }
-
-    #[test]
-    fn an_older_host_prevents_a_restriction_but_not_its_end() {
-        let changes: [Change; 2] = [|s| view(s, 1).orders = None, |s| report(s, 1).orders = None];
-        for change in changes {
-            let answers = following(STOP, change);
-            let refusal = check_nodes(&answers, STOP).unwrap_err().line();
-            assert_contains(&refusal, &["older version on pbx-b would"]);
-            check_nodes(&answers, START).unwrap();
         }
     }
 }

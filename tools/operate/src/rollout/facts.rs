@@ -77,8 +77,6 @@ pub(super) enum Answer {
     #[default]
     RepldIsStopped,
     NotInstalled(String),
-    /// The host's version lacks a key of the file.
-    LacksKey(String),
     Refused(String),
 }
 

@@ -1,8 +1,9 @@
 //! `replctl adjust --all` and the verbs that change a file's class: check a config on every host, and
 //! then install and apply it.
 //!
-//! The other hosts run only a shell and released verbs, so they may have an older version. Each run
-//! makes its [`plan`] from the state in which it finds the hosts, and so continues an interrupted one.
+//! The other hosts run only a shell and documented verbs, so they may still have the last release.
+//! Each run makes its [`plan`] from the state in which it finds the hosts, and so continues an
+//! interrupted one.
 
 mod apply;
 mod by_hand;

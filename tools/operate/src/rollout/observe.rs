@@ -24,7 +24,6 @@ use super::plan::{Target, directories_beyond};
 use super::remote_file::{RemoteFile, word};
 use super::step::failover_unit;
 use super::{Request, outcome};
-use crate::released;
 
 /// The logins of one run.
 pub(super) struct Hosts<'a> {
@@ -229,7 +228,6 @@ fn answer(
         Some(0) => Answer::Preview(outcome::read(&output.stdout)),
         Some(code) if code == i32::from(u8::from(ExitCode::Unreachable)) => Answer::RepldIsStopped,
         Some(127) => Answer::NotInstalled(why),
-        _ if released::lacks_key(&why) => Answer::LacksKey(why),
         _ => Answer::Refused(why),
     })
 }

@@ -5,9 +5,7 @@ use repl_base::ui::output::{print, readable};
 use repl_cluster::admin::adjusted::{self, Line};
 use repl_cluster::config::Config;
 
-use crate::released;
-
-/// Makes `adjust` print each line as JSON. A released version would refuse an option.
+/// Makes `adjust` print each line as JSON. 0.7.0 would refuse an option.
 const AS_JSON: &str = "REPLICATOR_ADJUST_JSON";
 
 /// Gives `adjust` the names of the hosts that get the config in this run, with commas between them.
@@ -46,10 +44,9 @@ pub fn print_outcome(lines: &[Line]) -> Result<(), Failure> {
     print(&text).map(drop)
 }
 
-/// Reads that output, from a host of any version.
+/// Reads that output. A line that is not JSON is only text for the operator.
 pub(super) fn read(output: &[u8]) -> Vec<Line> {
-    let line =
-        |text: &str| serde_json::from_str(text).unwrap_or_else(|_| released::adjust_line(text));
+    let line = |text: &str| serde_json::from_str(text).unwrap_or_else(|_| Line::new(text));
     String::from_utf8_lossy(output).lines().map(line).collect()
 }
 
@@ -60,11 +57,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_words_of_a_line_count_only_if_it_comes_without_data() {
-        let text = released::CANNOT_START;
+    fn a_line_without_data_has_no_meaning() {
+        let text = "the service cannot start here";
         let sent = Line::new(text).means(Meaning::AwaitsStart);
         let output = format!("{}\n{text}\n", serde_json::json!(sent));
-        let expected = [sent, Line::new(text).means(Meaning::CannotStart)];
+        let expected = [sent, Line::new(text)];
         assert_eq!(read(output.as_bytes()), expected);
     }
 }

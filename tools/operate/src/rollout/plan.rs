@@ -206,7 +206,7 @@ impl<'a> Planner<'a> {
         for work in self.works.iter().filter(|work| work.task != work.host.task) {
             steps.push(work.step(Action::Record(work.task)));
         }
-        // `protect` on a standby stops its supervisor too, and an older version has no rescue.
+        // `protect` on a standby stops its supervisor too.
         let standbys = self.works.iter().filter(|work| self.is_guarded(work));
         steps.extend(standbys.map(|work| work.step(Action::Guard)));
         // A standby must not get a directory that the volume lacks, because its start would fail.

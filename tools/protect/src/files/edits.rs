@@ -83,7 +83,7 @@ pub(super) fn run(
     let mut process = Process::without_rescue(confirm);
     let consent = Consent::of(preview.dry_run, false);
     procedure::run(&mut hosts, &mut process, consent)?;
-    plan::require_all(&facts, request)
+    plan::require_all(&facts)
 }
 
 fn observe(

@@ -57,7 +57,6 @@ pub(super) fn survey(
             &args.options,
             installed,
             &super::by_hand::points(job),
-            others.hosts.iter().all(|host| !host.is_older),
         )?)?;
         if let Some(dir) = job.directories().iter().find(|dir| !dir.is_dir()) {
             return Err(usage!("--directory {dir:?} is not a directory"));

@@ -17,12 +17,9 @@ pub(super) fn of(options: &Options) -> Result<Option<Provider>, Failure> {
 }
 
 /// Checks the option for a new section. Returns whether there is a provider.
-pub(super) fn check_option(options: &Options, allows_new_keys: bool) -> Result<bool, Failure> {
+pub(super) fn check_option(options: &Options) -> Result<bool, Failure> {
     let refuse = |text: &str| Err(Failure::Usage(text.to_owned()));
     match of(options)? {
-        Some(_) if !allows_new_keys => {
-            refuse("--provider needs this version on every host: update the others first")
-        }
         Some(provider) if provider.translated_address().is_none() && options.address.is_empty() => {
             refuse(
                 "the host must also have the provider's address on an interface: name it with --address \

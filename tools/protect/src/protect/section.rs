@@ -172,9 +172,8 @@ pub(super) fn compose(
     options: &Options,
     mut installed: Installed,
     mounted: &[(String, PathBuf)],
-    allows_new_keys: bool,
 ) -> Result<String, Failure> {
-    let has_provider = provider::check_option(options, allows_new_keys)?;
+    let has_provider = provider::check_option(options)?;
     if options.address.is_empty() && !has_provider {
         return Err(usage!(
             "no host is protected yet: on the host that has the phone system's data, name the \
@@ -244,7 +243,7 @@ pub(super) fn compose(
         list if list.len() == 1 => text += &format!("address = \"{}\"\n", list[0]),
         list => text += &format!("address = {}\n", Value::from(list)),
     }
-    if allows_new_keys && !addresses.is_empty() {
+    if !addresses.is_empty() {
         text += "send_from_address = true\n";
     }
     text += &format!("mount = {}\ndirectories = [\n", Value::from(mount));
@@ -260,7 +259,7 @@ pub(super) fn compose(
         ("links", links(&named, &systems)),
         ("local", local(options)),
     ] {
-        if !paths.is_empty() && (allows_new_keys || !options.local.is_empty()) {
+        if !paths.is_empty() {
             let values: Result<Vec<_>, _> = paths.iter().map(|path| text_of(path)).collect();
             text += &format!("{key} = {}\n", Value::from(values?));
         }
@@ -272,12 +271,7 @@ pub(super) fn compose(
         .or(found.probe);
     for (key, value) in [
         ("probe", &probe.filter(|probe| probe != NONE)),
-        (
-            "calls",
-            &phone
-                .map(|phone| phone.key.to_owned())
-                .filter(|_| allows_new_keys),
-        ),
+        ("calls", &phone.map(|phone| phone.key.to_owned())),
         ("interface", &options.interface),
         ("provider", &options.provider),
         ("prefer", &options.prefer),
@@ -412,7 +406,6 @@ mod tests {
             &options,
             Installed::default(),
             &[],
-            true,
         );
         let table: toml::Table = text.unwrap().parse().unwrap();
         assert_eq!(table["service"]["probe"].as_str(), Some(odd));

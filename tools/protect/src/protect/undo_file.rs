@@ -41,8 +41,7 @@ pub(super) fn choose(
 ) -> Result<Option<String>, Failure> {
     let (report, me) = (report_of(job.node)?, &job.node.name);
     let text = read_parts(job.config).map_err(Failure::Failed)?.rest;
-    // An older `repld` has no undo status, and refuses the table.
-    if is_decided(&text, me) || report.undo.is_none() {
+    if is_decided(&text, me) {
         return Ok(wanted.map(|_| "--undo-size has no effect: set the size in the config.".into()));
     }
     let is_chosen = match job.record.step {

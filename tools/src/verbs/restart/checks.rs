@@ -152,8 +152,8 @@ fn check_service(config: &Config, node: &Node, status: &Status) -> Result<(), Fa
         if view.report.is_none() && !is_expected {
             return None;
         }
-        let knows_reservations = failover::Running::find(node).is_some();
-        service_obstacle(config, &view, status.epoch, knows_reservations)
+        let has_keeper = failover::Running::find(node).is_some();
+        service_obstacle(config, &view, status.epoch, has_keeper)
     };
     let obstacle = poll(SETTLE_TIMEOUT, POLL, obstacle, Option::is_none);
     obstacle.map_or(Ok(()), |why| Err(refusal(ExitCode::Failed, &why)))
@@ -163,9 +163,9 @@ fn service_obstacle(
     config: &Config,
     view: &ServiceView,
     epoch: u64,
-    knows_reservations: bool,
+    has_keeper: bool,
 ) -> Option<String> {
-    if !knows_reservations {
+    if !has_keeper {
         return Some(no_keeper(config));
     }
     if let Some(planned) = view.planned.as_ref().filter(|to| to.epoch >= epoch) {
@@ -285,7 +285,7 @@ mod tests {
         use repl_cluster::admin::service::{Move, ServiceReport};
 
         let site = repl_testing::Site::new("a");
-        for (phase, planned_in, knows_reservations, may_restart) in [
+        for (phase, planned_in, has_keeper, may_restart) in [
             (Some(Phase::Running), None, true, true),
             (Some(Phase::Running), Some(2), true, true),
             (Some(Phase::Running), Some(3), true, false),
@@ -297,7 +297,7 @@ mod tests {
             report.phase = phase.unwrap_or_default();
             view.report = phase.and(Some(report));
             view.planned = planned_in.map(|epoch| Move::new("pbx-b", epoch));
-            let obstacle = service_obstacle(&site.config, &view, 3, knows_reservations);
+            let obstacle = service_obstacle(&site.config, &view, 3, has_keeper);
             assert_eq!(obstacle.is_none(), may_restart, "{view:?}");
         }
     }

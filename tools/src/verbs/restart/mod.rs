@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use repl_base::Failure;
-use repl_base::nodes::queries::{has_current_disks, service_view};
+use repl_base::nodes::queries::has_current_disks;
 use repl_base::ui::bar::Waiting;
 use repl_cluster::admin::client::{as_it_runs, report_of, status_of};
 use repl_cluster::admin::{AdminError, ExitCode, Membership, Role, Status};
@@ -63,7 +63,7 @@ pub(crate) fn run(config: &Config, node: &Node, args: &RestartArgs) -> Result<()
     let keeper = failover::Running::find(node).filter(|_| wanted(Program::AutoFailover));
     if let Some(keeper) = &keeper {
         keeper.check().map_err(|why| {
-            let advice = restart_unit(config, "replicator-failover");
+            let advice = restart_unit(config);
             refusal(
                 ExitCode::Failed,
                 &format!(
@@ -74,12 +74,9 @@ pub(crate) fn run(config: &Config, node: &Node, args: &RestartArgs) -> Result<()
     } else if args.only == Some(Program::AutoFailover) {
         return Err(refusal(ExitCode::Failed, &no_keeper(config)));
     }
-    let has_old_keeper = args.only.is_none()
-        && keeper.is_none()
-        && service_view(node).is_some_and(|view| view.report.is_some());
 
     if before.is_some() {
-        restart_repld(config, node, args)?;
+        restart_repld(node, args)?;
     }
     // The holders are replaced even if auto-failover was not.
     let replaced = keeper.map(|keeper| replace_keeper(&keeper));
@@ -87,9 +84,6 @@ pub(crate) fn run(config: &Config, node: &Node, args: &RestartArgs) -> Result<()
         for device in attach::replace_holders(&node.nbd_socket())? {
             eprintln!("replctl: the holder of {} was replaced", device.display());
         }
-    }
-    if has_old_keeper {
-        eprintln!("replctl: warning: {}", no_keeper(config));
     }
     replaced.transpose()?;
     before.map_or(Ok(()), |before| await_rejoined(node, &before))
@@ -118,7 +112,7 @@ pub(crate) fn await_rejoined(node: &Node, before: &Status) -> Result<(), Failure
     Ok(())
 }
 
-fn restart_repld(config: &Config, node: &Node, args: &RestartArgs) -> Result<(), Failure> {
+fn restart_repld(node: &Node, args: &RestartArgs) -> Result<(), Failure> {
     let options = Options {
         reservation_ms: args.reservation * 1000,
         force: args.force,
@@ -127,12 +121,7 @@ fn restart_repld(config: &Config, node: &Node, args: &RestartArgs) -> Result<(),
     let result = restart::request(node, &options);
     drop(bar);
     let done = result.map_err(|error| match error {
-        RestartError::Unsupported => {
-            let advice = restart_unit(config, "repld");
-            let text = format!("the running repld is too old to restart in place: {advice}");
-            refusal(ExitCode::Failed, &text)
-        }
-        RestartError::Refused(error) | RestartError::Failed(error) => error.into(),
+        RestartError::Refused(error) | RestartError::Failed(error) => Failure::from(error),
         RestartError::Client(error) => error.into(),
     })?;
     let (version, pause) = (&done.version, Duration::from_millis(done.pause_ms));
@@ -157,18 +146,16 @@ fn replace_keeper(keeper: &failover::Running) -> Result<(), Failure> {
 }
 
 fn no_keeper(config: &Config) -> String {
-    let advice = restart_unit(config, "replicator-failover");
-    format!(
-        "auto-failover is not running here, or is too old to keep the service running: {advice}"
-    )
+    let advice = restart_unit(config);
+    format!("auto-failover is not running here: {advice}")
 }
 
-/// The advice for a program that can only be restarted by systemd.
-fn restart_unit(config: &Config, unit: &str) -> String {
+/// The advice for an `auto-failover` that only systemd can restart.
+fn restart_unit(config: &Config) -> String {
     let resource = &config.resource;
     format!(
         "move the service to another host if it runs here, then run systemctl restart \
-         {unit}@{resource}"
+         replicator-failover@{resource}"
     )
 }
 

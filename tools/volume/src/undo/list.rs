@@ -246,10 +246,6 @@ mod tests {
             offers()[..],
             [Offer::Off, Offer::Unknown { .. }, Offer::Witness]
         ));
-        let repld = site.mock_repld();
-        repld.change(|report| report.undo = None);
-        assert_eq!(offers()[0], Offer::Older);
-        assert_eq!(repld.take_commands(), []);
     }
 
     #[test]

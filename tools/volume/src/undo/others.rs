@@ -13,7 +13,7 @@ pub fn holders(config: &Config, me: &Node, wanted: &Wanted) -> Vec<String> {
         wanted: wanted.clone(),
     };
     let names = ask_each(other_hosts(config, me), |node| {
-        let has = ask(config, me, node, &request) == Ok(Some(Response::HasPoint(true)));
+        let has = ask(config, me, node, &request) == Ok(Response::HasPoint(true));
         has.then(|| node.name.clone())
     });
     names.into_iter().flatten().collect()
@@ -24,7 +24,7 @@ pub(crate) fn closest(config: &Config, me: &Node, before_ms: u64) -> Option<(Str
     let request = Request::ClosestPoint { before_ms };
     let found = ask_each(other_hosts(config, me), |node| {
         match ask(config, me, node, &request) {
-            Ok(Some(Response::ClosestPoint(point))) => Some((node.name.clone(), point?)),
+            Ok(Response::ClosestPoint(point)) => Some((node.name.clone(), point?)),
             _ => None,
         }
     });
@@ -41,29 +41,18 @@ pub fn offer(config: &Config, me: &Node, node: &Node) -> Result<Offer, Silence> 
         return Ok(Offer::Witness);
     }
     match ask(config, me, node, &Request::Points)? {
-        None => Ok(Offer::Older),
-        Some(Response::Points(offer)) => Ok(offer),
-        Some(Response::Error(error)) => Err(error.message.into()),
-        Some(_) => Err(ClientError::Closed.into()),
+        Response::Points(offer) => Ok(offer),
+        Response::Error(error) => Err(error.message.into()),
+        _ => Err(ClientError::Closed.into()),
     }
 }
 
-/// Returns the answer to `request`, or `None` if the node runs a version without undo.
-fn ask(
-    config: &Config,
-    me: &Node,
-    node: &Node,
-    request: &Request,
-) -> Result<Option<Response>, Silence> {
+fn ask(config: &Config, me: &Node, node: &Node, request: &Request) -> Result<Response, Silence> {
     let mut client = if node.name == me.name {
         Client::connect_to(node)?
     } else {
         Client::query_remote(config, me, node)?
     };
-    match client.request(&Request::Status)? {
-        Response::Status(report) if report.undo.is_none() => return Ok(None),
-        Response::Status(_) => client.submit(request)?,
-        refusal => return Ok(Some(refusal)),
-    }
-    Ok(Some(client.receive(Some(2 * READ_TIMEOUT))?))
+    client.submit(request)?;
+    Ok(client.receive(Some(2 * READ_TIMEOUT))?)
 }

@@ -72,9 +72,8 @@ fn offer(info: &NodeInfo) -> Offer {
     info.points.clone().unwrap_or_else(|| match &info.disk {
         Some(Err(_)) => unknown("does not answer"),
         Some(Ok(report)) => match &report.undo {
-            None => Offer::Older,
             Some(undo) if undo.state == UndoState::Off => Offer::Off,
-            Some(_) => unknown("connecting"),
+            _ => unknown("connecting"),
         },
         None => unknown("connecting"),
     })

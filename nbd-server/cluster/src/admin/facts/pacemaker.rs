@@ -19,7 +19,7 @@ pub const TIME_LIMIT: Duration = Duration::from_secs(10);
 /// The time that `repld` waits for the unit's answer.
 pub(crate) const ANSWER_LIMIT: Duration = TIME_LIMIT.saturating_add(Duration::from_secs(1));
 
-/// The reason for a missing view. On the wire it is its sentence, as in version 0.6.0.
+/// The reason for a missing view. On the wire it is its sentence, which 0.7.0 reads.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(from = "String", into = "String")]
 pub enum NoView {

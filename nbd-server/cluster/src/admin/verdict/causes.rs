@@ -11,7 +11,7 @@ use replicator::status::ailment::Ailment;
 use super::cluster_view::{ClusterView, Service, ailment, followed, outsider};
 use super::harm::Harm;
 use super::redundancy::{Redundancy, Standing};
-use super::{Cause, Quote, Urgency, interruption, older, outage, pacemaker, plan};
+use super::{Cause, Urgency, interruption, outage, pacemaker, plan};
 use crate::admin::admitted::has_second_copy;
 use crate::admin::inventory::awaits_protect;
 use crate::admin::primary::primary_among;
@@ -167,9 +167,7 @@ fn has_one_copy(cluster: &ClusterView<'_>, primary: &str) -> bool {
 /// A fault of which only the node's text is known.
 fn in_own_words(node: &Node, reason: &str) -> Cause {
     let text = format!("{} reports: {reason}", node.name);
-    Cause::new(Code::NodeFault, Some(&node.name), Urgency::Fault, text)
-        .quoting(Quote::Reason)
-        .with([repairs::log(node)])
+    Cause::new(Code::NodeFault, Some(&node.name), Urgency::Fault, text).with([repairs::log(node)])
 }
 
 fn of_findings(cluster: &ClusterView<'_>, report: &Report) -> Vec<Cause> {
@@ -198,7 +196,6 @@ fn of_findings(cluster: &ClusterView<'_>, report: &Report) -> Vec<Cause> {
         };
         let mut cause = Cause::rated(name, finding, Harm::of(finding)).with_steps();
         cause.urgency = urgency;
-        older::add_actions(report, &mut cause.advice);
         Some(cause)
     };
     report.findings.iter().filter_map(cause).collect()
@@ -219,11 +216,7 @@ fn of_state(
 ) -> Option<Cause> {
     let (config, name) = (cluster.config, node.name.as_str());
     let text = format!("{name}: {}", report.state_headline());
-    let is_whole = report.state_headline() == report.state_reason();
-    let cause = |code, urgency| Cause {
-        quote: is_whole.then_some(Quote::Reason),
-        ..Cause::new(code, Some(name), urgency, &text)
-    };
+    let cause = |code, urgency| Cause::new(code, Some(name), urgency, &text);
     let manual = |text| Advice::manual(name, text);
     Some(match ailment(report)? {
         Ailment::Failed | Ailment::DisksHang
@@ -320,7 +313,7 @@ fn of_membership(cluster: &ClusterView<'_>, primary: Option<&str>, node: &Node) 
     let own = cluster.report(name).and_then(ailment);
     let (why, other) = match primary.filter(|primary| *primary != name) {
         Some(primary) => {
-            let judge = cluster.report(primary).filter(|r| r.diagnosis.is_some());
+            let judge = cluster.report(primary);
             // The Primary can admit only a node that it reaches.
             let out = judge.map_or(own, |report| outsider(report, name));
             let out = out.filter(|_| !cluster.is_cut(primary, name));

@@ -5,11 +5,12 @@ use replicator::status::ailment::Ailment;
 
 use super::pacemaker_view::Pacemaker;
 use super::rules::{self, Host};
-use super::{Cause, Reply, older};
+use super::{Cause, Reply};
 use crate::admin::facts::topics::PACEMAKER;
 use crate::admin::primary::{primary_among, serves};
 use crate::admin::{
-    Code, Connection, Membership, PeerStatus, Report, Role, Severity, Silence, SilenceKind, Status,
+    Code, Connection, Health, Membership, PeerStatus, Report, Role, Severity, Silence, SilenceKind,
+    Status,
 };
 use crate::config::{Config, Node, NodeRole};
 
@@ -71,7 +72,9 @@ pub(super) fn followed(status: &Status) -> Option<&str> {
 pub(super) fn ailment(report: &Report) -> Option<Ailment> {
     match &report.diagnosis {
         Some(diagnosis) => diagnosis.ailment(),
-        None => older::ailment(report),
+        // Without codes, the node's own words are shown.
+        None => (report.health != Health::Ok && !report.state_reason().is_empty())
+            .then_some(Ailment::Other),
     }
 }
 

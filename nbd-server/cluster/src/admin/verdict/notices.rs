@@ -3,7 +3,7 @@
 
 use super::Cause;
 use super::causes::{EFFECTS_OF_PROTECT, unfinished_protect};
-use super::older::{NO_PRIMARY, Notice};
+use super::texts::{NO_PRIMARY, Notice};
 use crate::admin::facts::topics::PACEMAKER;
 use crate::admin::{Code, Finding, Report, Severity};
 

@@ -5,7 +5,7 @@ use replicator::status::ailment::Ailment;
 use super::cluster_view::{ClusterView, Service, ailment, is_connected};
 use super::fitness::flaws;
 use super::words::{after, are, list};
-use super::{Cause, Urgency, older, pair};
+use super::{Cause, Urgency, pair};
 use crate::admin::last_host::LastHost;
 use crate::admin::quorums::quorum_of;
 use crate::admin::{
@@ -44,7 +44,7 @@ pub(super) fn has_usable_votes(cluster: &ClusterView<'_>, report: &Report) -> bo
             let is_witness = peer.role == Role::Witness;
             has_foreign_stores(peer)
                 || peer.has(Code::DiskFailed)
-                || older::disk_hangs(peer)
+                || peer.has(Code::DiskHangs)
                 || is_witness && peer.has(Code::WitnessDisk)
         })
     };

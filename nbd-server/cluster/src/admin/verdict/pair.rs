@@ -3,42 +3,29 @@
 use super::cluster_view::ClusterView;
 use crate::admin::facts::pacemaker::{Kind, Obstacle};
 use crate::admin::partner::{Partner, REMEDIES};
-use crate::admin::quorums::quorum_of;
-use crate::admin::{Advice, Connection, PeerStatus, Report, Role, repairs};
+use crate::admin::{Advice, Connection, PeerStatus, Role, repairs};
 use crate::host::shell::quoted;
-
-/// Whether the nodes of a pair have the rules F4 and F5, as far as they answer.
-fn knows_rules(cluster: &ClusterView<'_>) -> bool {
-    let has_partner = |r: &&Report| quorum_of(cluster.config, r).partner_of(&r.node).is_some();
-    let mut voters = cluster.reports().filter(has_partner);
-    voters.all(|report| Partner::of(report).is_some())
-}
 
 /// Whether one of two voters hands over its vote when it stops cleanly (F4).
 pub(super) fn hands_over(cluster: &ClusterView<'_>) -> bool {
-    (cluster.has_pacemaker() == Some(true) || cluster.config.fence_peer.is_some())
-        && knows_rules(cluster)
+    cluster.has_pacemaker() == Some(true) || cluster.config.fence_peer.is_some()
 }
 
 /// Returns Pacemaker's name for `host`, if its partner continues after its power fence (F5).
 fn power_fence<'a>(cluster: &'a ClusterView<'_>, host: &str) -> Option<&'a str> {
-    let name = cluster.pacemaker.view()?.power_fences.get(host)?;
-    knows_rules(cluster).then_some(name)
+    Some(cluster.pacemaker.view()?.power_fences.get(host)?)
 }
 
 pub(super) fn has_power_fence(cluster: &ClusterView<'_>, host: &str) -> bool {
     power_fence(cluster, host).is_some()
 }
 
-/// Says what would make these two hosts fail over. Empty if they may have a power fence already.
-pub(super) fn remedy(cluster: &ClusterView<'_>, hosts: [&str; 2]) -> &'static str {
+/// Says what would make two hosts fail over. Empty if they may have a power fence already.
+pub(super) fn remedy(cluster: &ClusterView<'_>) -> &'static str {
     match cluster.pacemaker.view() {
         None if cluster.has_pacemaker() == Some(true) => "",
         // That obstacle has its own step.
         Some(view) if view.has(Kind::NoFence) => "",
-        Some(view) if hosts.iter().all(|h| view.power_fences.contains_key(*h)) => {
-            "to use the power fence, install this version on both hosts"
-        }
         _ => REMEDIES,
     }
 }

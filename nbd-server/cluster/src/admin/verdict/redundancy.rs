@@ -6,7 +6,7 @@ use replicator::status::ailment::Ailment;
 
 use super::cluster_view::{ClusterView, ailment, is_connected, peer};
 use super::fitness::{flaws, grave_findings};
-use super::{older, pair};
+use super::pair;
 use crate::admin::quorums::{rules, shares, unlisted_seat};
 use crate::admin::{
     Code, Connection, DiskState, Health, Membership, PeerStatus, Replication, Report, UnlistedNode,
@@ -76,7 +76,7 @@ impl<'a> Standing<'a> {
         let (report, is_witness) = (cluster.report(name), cluster.is_witness(name));
         let is_connected = link.connection == Connection::Connected;
         // A node detects a fault of its own disks before the Primary notices the effect.
-        let hangs = report.is_some_and(older::disk_hangs);
+        let hangs = report.is_some_and(|r| r.has(Code::DiskHangs));
         let fails =
             link.disk == DiskState::Failed || report.is_some_and(|r| r.has(Code::DiskFailed));
         let is_down = report.is_some_and(|report| report.health == Health::Down);
@@ -176,7 +176,7 @@ impl<'a> Redundancy<'a> {
                 others.push(Standing::unlisted(node));
             }
         }
-        let own_disk_hangs = own.is_some_and(older::disk_hangs);
+        let own_disk_hangs = own.is_some_and(|r| r.has(Code::DiskHangs));
         let presence = if own_disk_hangs {
             Presence::Vote
         } else {

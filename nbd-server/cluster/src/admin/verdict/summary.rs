@@ -137,7 +137,7 @@ fn outlook(cluster: &ClusterView<'_>, redundancy: &Redundancy<'_>, subject: &str
         match (has_fence, weaknesses.as_str()) {
             (false, _) => format!(
                 "if either node fails, I/O stops until it is confirmed to be off{}",
-                after(": ", pair::remedy(cluster, both))
+                after(": ", pair::remedy(cluster))
             ),
             (true, "") if !pair::can_succeed(cluster, partner) => {
                 format!("no other node can take over now: {partner} has only just joined")

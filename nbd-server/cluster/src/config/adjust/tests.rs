@@ -72,7 +72,6 @@ fn nodes_keep_their_indexes_and_the_digest_matches_the_file() {
     assert_eq!(more.changed, ["b is new"]);
     assert_eq!(more.config.digest(), parsed(&with_b).digest());
     assert_eq!(more.config.peers_of(0), [3, 1, 2]);
-    assert!(running.is_in_order() && !more.config.is_in_order());
 
     let without_c = with_b.replace("\"c\"", "\"e\"");
     let less = adjusted(&more.config, &without_c).unwrap();
@@ -231,7 +230,6 @@ fn a_removed_node_with_another_role_stays_away_until_a_restart() {
     );
     assert!(adjusted(&parsed(&with_b), &as_witness).is_err());
     let without = adjusted(&parsed(&with_b), FILE).unwrap().config;
-    assert!(!without.is_in_order());
     assert!(
         adjusted(&without, FILE).unwrap().changed.is_empty(),
         "it is gone only once"

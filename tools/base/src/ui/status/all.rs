@@ -134,10 +134,7 @@ pub(super) fn is_connected(peer: &PeerStatus) -> bool {
 
 /// Returns the remarks about a node that answered.
 fn remarks(report: &Report, causes: &[Cause]) -> Vec<String> {
-    // The verdict can only infer the state of a released node, so its own words are shown too.
-    let is_quoted = causes.iter().any(|c| c.quotes_reason_of(&report.node));
-    let reason = (report.diagnosis.is_none() && !is_quoted).then(|| report.state_reason());
-    let texts = reason.into_iter().chain(report.notices_beside(causes));
+    let texts = report.notices_beside(causes).into_iter();
     let texts = texts.chain(integrity(&report.integrity));
     texts.filter(|text| !text.is_empty()).collect()
 }
@@ -300,14 +297,5 @@ mod tests {
             text.starts_with("  pbx-b: resync from pbx-a") && text.lines().count() == 1,
             "{text}"
         );
-    }
-
-    #[test]
-    fn only_a_node_without_a_diagnosis_is_quoted() {
-        let [mut report, _] = reports();
-        report.status.notice = "note".into();
-        assert_eq!(remarks(&report, &[]), ["pbx-c can not be reached", "note"]);
-        report.diagnosis = Some(repl_cluster::admin::Diagnosis::default());
-        assert_eq!(remarks(&report, &[]), ["note"]);
     }
 }

@@ -25,7 +25,7 @@ pub(super) struct Host {
     pub(super) is_sound: bool,
     is_cut_off: bool,
     lost_networks: Vec<String>,
-    /// `None` from an older version.
+    /// `None` while the host runs without `[service]`.
     pub(super) offer: Option<OfferReport>,
 }
 

@@ -53,8 +53,6 @@ impl RecordCopy {
         self.failure = None;
         for (name, peer) in peers {
             match &peer.offer {
-                // An older version records nothing, so the entries would become stale.
-                None if peer.serves && !has_looked => self.record.entries.clear(),
                 Some(theirs) if theirs.version > self.record.version && has_looked => {
                     let drills = &mut self.record.drills;
                     drills.passed_at = drills.passed_at.max(theirs.drills.passed_at);

@@ -100,7 +100,7 @@ impl Lender {
         // An ordinary thread that starts on a busy processor could stall while it holds a lock.
         LazyLock::force(&LINES);
         priority::raise_thread();
-        // An earlier guard may have been killed during its loans. That of 0.6.0 lent on all kernels.
+        // An earlier guard may have been killed during its loans.
         self.lend(&ids(&|stat| stat.rt_priority != Some(0)), |_| ());
         while self.timer.wait().is_ok() {
             let mut lent_at = None;

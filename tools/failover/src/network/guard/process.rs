@@ -304,39 +304,23 @@ fn watch_role(admin_socket: &Path, demotions: &UnixDatagram, lender: &Lender) {
         }
     };
     loop {
-        // A `repld` that is too old for news sends its status every second.
-        if follow_news(admin_socket, lender, &mut note).is_some()
-            && let Ok(mut client) = Client::connect(admin_socket)
-            && client.submit(&Request::Watch).is_ok()
-        {
-            while let Ok(Response::Status(report)) = client.receive(None) {
-                note(report.role == Role::Primary);
-            }
-        }
+        follow_news(admin_socket, lender, &mut note);
         note(false);
         std::thread::sleep(RECONNECT_PAUSE);
     }
 }
 
-/// Passes on whether the node is Primary. Returns the answer with which `repld` refuses that, or
-/// `None` when the connection ends.
-fn follow_news(
-    admin_socket: &Path,
-    lender: &Lender,
-    note: &mut impl FnMut(bool),
-) -> Option<Response> {
-    let mut client = Client::connect(admin_socket).ok()?;
+/// Passes on whether the node is Primary, until the connection ends or `repld` refuses.
+fn follow_news(admin_socket: &Path, lender: &Lender, note: &mut impl FnMut(bool)) {
+    let Ok(mut client) = Client::connect(admin_socket) else {
+        return;
+    };
     lender.set_repld(client.process().unwrap_or_default());
-    loop {
-        client
-            .submit(&Request::AwaitNews {
-                limit_ms: NEWS_LIMIT_MS,
-            })
-            .ok()?;
-        match client.receive(None).ok()? {
-            Response::News { status, .. } => note(status.role == Role::Primary),
-            refusal => return Some(refusal),
-        }
+    let limit_ms = NEWS_LIMIT_MS;
+    while client.submit(&Request::AwaitNews { limit_ms }).is_ok()
+        && let Ok(Response::News { status, .. }) = client.receive(None)
+    {
+        note(status.role == Role::Primary);
     }
 }
 

@@ -27,9 +27,6 @@ fn is_on(fault: &Problem, host: &str) -> bool {
 /// lost items of the offer are judged elsewhere.
 pub(super) fn all(config: &Config, answers: &Answers) -> Vec<Problem> {
     let (causes, mut found) = (answers.judge(config).causes, Vec::new());
-    // An older host sends its impairments as one text, which only another such text can equal.
-    let mut reports = (answers.0.iter()).filter_map(|(_, answer)| answer.as_ref().ok()?.report());
-    let are_apart = reports.all(|report| report.impairments.is_some());
     for (host, answer) in &answers.0 {
         let mut add = |code, seen: String| found.push(Problem::warning(code, seen).on(host));
         // The verdict follows the report only after some seconds.
@@ -37,9 +34,8 @@ pub(super) fn all(config: &Config, answers: &Answers) -> Vec<Problem> {
             for finding in &report.audit {
                 add(Code::NotReplicated, finding.to_string());
             }
-            let apart = report.impairments.clone().filter(|_| are_apart);
-            for impairment in apart.unwrap_or_else(|| Vec::from_iter(report.impairment.clone())) {
-                add(Code::ServiceImpaired, impairment);
+            for impairment in &report.impairments {
+                add(Code::ServiceImpaired, impairment.clone());
             }
         }
         for cause in causes.iter().filter(|c| c.node.as_ref() == Some(host)) {

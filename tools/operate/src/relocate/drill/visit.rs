@@ -31,7 +31,6 @@ pub(super) struct Visit<'a> {
     pub(super) known: &'a Known<'a>,
     pub(super) timeout: Duration,
     pub(super) when_idle: bool,
-    pub(super) has_audit: bool,
 }
 
 impl Visit<'_> {
@@ -61,7 +60,6 @@ impl Visit<'_> {
             false => "the units run, without a probe",
         };
         let audit = match self.report() {
-            _ if !self.has_audit => "this older version has no audit",
             Some(report) if !report.audit.is_empty() => "the audit has no new finding",
             _ => "the audit has no finding",
         };
@@ -134,9 +132,9 @@ impl Visit<'_> {
     /// Waits until the service has started and is audited, or no longer runs there.
     fn await_start(&self) -> Result<(), Failure> {
         let audited = self.await_check(self.timeout, || match self.report() {
-            Some(report) if self.has_audit && report.works() && !report.is_audited => Err(
-                Failure::Failed("the audit has no result: run replctl check there".to_owned()),
-            ),
+            Some(report) if report.works() && !report.is_audited => Err(Failure::Failed(
+                "the audit has no result: run replctl check there".to_owned(),
+            )),
             _ => Ok(()),
         });
         // FreePBX goes on with its start long after Asterisk answers.
@@ -161,7 +159,7 @@ impl Visit<'_> {
             .revealed(faults::all(self.nodes.config, &answers), self.host);
         if !faults.is_empty() {
             Err(Failure::Failed(faults.join("; ")))
-        } else if report.is_some_and(|own| own.works() && (own.is_audited || !self.has_audit)) {
+        } else if report.is_some_and(|own| own.works() && own.is_audited) {
             Ok(())
         } else {
             Err(Failure::Failed(

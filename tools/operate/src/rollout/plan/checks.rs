@@ -163,9 +163,6 @@ fn objection(answer: &Answer) -> Option<String> {
     match answer {
         Answer::RepldIsStopped => None,
         Answer::NotInstalled(why) => Some(format!("{why}: install the package replicator there")),
-        Answer::LacksKey(why) => Some(format!(
-            "{why}. That host has an older version: update it first"
-        )),
         Answer::Refused(why) => Some(why.clone()),
         Answer::Preview(lines) => lines.iter().find_map(|line| match &line.meaning {
             Meaning::BadProbe { why } => Some(why.clone()),

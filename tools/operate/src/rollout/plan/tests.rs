@@ -1,16 +1,18 @@
 mod hosts;
 
 use repl_base::procedure::Consent;
+use repl_cluster::admin::adjusted::{Line, Meaning};
 use repl_cluster::admin::paths::{PathState, PathStatus};
 use repl_service::files::lists::List;
 use repl_testing::assert_contains;
 use repl_testing::model::{complete, interrupt_everywhere};
 
 use super::*;
-use crate::released::{BAD_PROBE, CANNOT_START, NEW_DATA};
+use crate::outdated::{BAD_PROBE, NEW_DATA};
 use crate::rollout::facts::Answer;
-use hosts::{Cluster, FILE, class_request, previewed, request};
+use hosts::{Cluster, FILE, class_request, request};
 
+const CANNOT_START: &str = "the service cannot start here";
 const SCRUB: &str = "[scrub]\nevery = '1d'\n";
 const BACKUP: &str = "[backup]\nrestic = '/etc/replicator/restic.env'\n";
 
@@ -270,13 +272,14 @@ fn a_copy_that_is_bound_to_fail_is_refused() {
 #[test]
 fn one_hosts_objection_refuses_the_config() {
     for (answer, words) in [
-        (Answer::LacksKey("unknown key x".into()), "update it first"),
         (
             Answer::NotInstalled("not found".into()),
             "install the package",
         ),
         (
-            previewed(&format!("left to do: {BAD_PROBE}")),
+            Answer::Preview(vec![Line::left(BAD_PROBE).means(Meaning::BadProbe {
+                why: BAD_PROBE.into(),
+            })]),
             "on b: the new probe",
         ),
     ] {
@@ -437,13 +440,17 @@ fn a_short_screen_has_a_change_once_for_all_hosts() {
 #[test]
 fn risks_are_shown_with_the_previews_or_as_accepted() {
     let mut cluster = new_key();
-    let harmless = |facts: &mut Facts| facts.hosts[0].answer = previewed(CANNOT_START);
+    let cannot_start = || Line::new(CANNOT_START).means(Meaning::CannotStart);
+    let harmless =
+        |facts: &mut Facts| facts.hosts[0].answer = Answer::Preview(vec![cannot_start()]);
     let risky = |facts: &mut Facts| {
         harmless(facts);
         facts.hosts[0].loses_points = true;
-        facts.hosts[1].answer = previewed(&format!(
-            "would change: [service]\n{CANNOT_START}\n{NEW_DATA}"
-        ));
+        facts.hosts[1].answer = Answer::Preview(vec![
+            Line::change("[service]", true),
+            cannot_start(),
+            Line::new(NEW_DATA).means(Meaning::NewData),
+        ]);
     };
     assert_eq!(
         cluster.plan_if(risky).risks,

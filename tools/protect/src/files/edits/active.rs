@@ -8,7 +8,6 @@ use repl_base::procedure::Lock;
 use repl_base::system::step;
 use repl_cluster::config::Config;
 use repl_failover::is_set_up;
-use repl_operate::released;
 use repl_service::files::class::Site;
 use repl_service::files::edits::{Edit, Replacement};
 
@@ -17,8 +16,6 @@ use super::{Preview, failed};
 use crate::files::other_active;
 
 const INPUT_BYTES_MAX: u64 = 64 << 20;
-/// The version whose `files take` has no `--dry-run`.
-const WITHOUT_CHECK: [u32; 2] = [0, 4];
 
 pub(super) struct Active<'a> {
     config: &'a Config,
@@ -41,10 +38,6 @@ impl<'a> Active<'a> {
             true => prepare(self.site, edit, is_whole)
                 .err()
                 .map(|why| why.line()),
-            false if self.version(edit)? == Some(WITHOUT_CHECK) => {
-                let is_link = edit.is_link();
-                return Ok(Answer::Older { is_link });
-            }
             false => self.send(edit, is_whole, &["--dry-run"])?,
         };
         Ok(refusal.map_or(Answer::Fits, Answer::Refused))
@@ -67,14 +60,6 @@ impl<'a> Active<'a> {
                 closed.insert(login.map_err(|why| unreached(&active.name, edit, &why))?)
             }
         })
-    }
-
-    /// Returns the version of the active host's `replctl`.
-    fn version(&mut self, edit: &Edit) -> Result<Option<[u32; 2]>, Failure> {
-        let login = self.login(edit)?;
-        let output = login.run(&format!("{} --version", login.program()), b"");
-        let output = output.map_err(|why| unreached(&login.node.name, edit, &why.line()))?;
-        Ok(released::version(&String::from_utf8_lossy(&output)))
     }
 
     /// Runs [`receive`] on the active host, and returns its refusal.

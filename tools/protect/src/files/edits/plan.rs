@@ -37,10 +37,6 @@ pub(super) struct Found {
 pub(super) enum Answer {
     Fits,
     Refused(String),
-    /// The host has version 0.4.0, which lacks the check, and merges a link's target like contents.
-    Older {
-        is_link: bool,
-    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,15 +82,10 @@ pub(super) fn none_unused(host: &str, place: &str) -> String {
 }
 
 impl Found {
-    fn refusal(&self, request: Request) -> Option<String> {
-        const OLDER: &str = "it is a link, which the older version on the active host cannot take \
-            safely. Update that host, or add --whole to replace the service's file";
-        match (self.answer.as_ref()?, request) {
-            (Answer::Refused(why), _) => Some(why.clone()),
-            (Answer::Older { is_link: true }, Request::Take { is_whole: false }) => {
-                Some(not_taken(&self.id.path, OLDER))
-            }
-            _ => None,
+    fn refusal(&self) -> Option<String> {
+        match self.answer.as_ref()? {
+            Answer::Refused(why) => Some(why.clone()),
+            Answer::Fits => None,
         }
     }
 }
@@ -104,10 +95,10 @@ pub(super) fn plan(facts: &Facts, request: Request) -> Result<Plan<Step>, Failur
     let (chosen, left): (Vec<_>, Vec<_>) = facts
         .edits
         .iter()
-        .partition(|edit| edit.refusal(request).is_none());
+        .partition(|edit| edit.refusal().is_none());
     let ids = Vec::from_iter(chosen.iter().map(|edit| edit.id.clone()));
     if ids.is_empty() {
-        require_all(facts, request)?;
+        require_all(facts)?;
         // A repeated command succeeds, but a mistyped path must not.
         return match &facts.missing {
             Some(path) => Err(usage!(
@@ -149,8 +140,8 @@ pub(super) fn plan(facts: &Facts, request: Request) -> Result<Plan<Step>, Failur
 }
 
 /// Fails with the reasons for which the plan leaves edits out.
-pub(super) fn require_all(facts: &Facts, request: Request) -> Result<(), Failure> {
-    let refusals = Vec::from_iter(facts.edits.iter().filter_map(|edit| edit.refusal(request)));
+pub(super) fn require_all(facts: &Facts) -> Result<(), Failure> {
+    let refusals = Vec::from_iter(facts.edits.iter().filter_map(|edit| edit.refusal()));
     match refusals.is_empty() {
         true => Ok(()),
         false => Err(Failure::Failed(refusals.join("; "))),

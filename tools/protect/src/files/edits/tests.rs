@@ -31,21 +31,10 @@ fn a_refused_edit_gets_no_step_and_fails_the_command() {
     assert_eq!(planned.lines(), ["one", "two"].map(give));
     assert_contains(&planned.warnings.concat(), &["own/link", "own/locked"]);
     assert_contains(&planned.outcome, &["own/one. Reload", "own/two. Reload"]);
-    let refusal = require_all(&facts, TAKE).unwrap_err().line();
+    let refusal = require_all(&facts).unwrap_err().line();
     assert_contains(&refusal, &["it is a link", "chattr"]);
     facts.edits.truncate(2);
     assert_eq!(plan(&facts, TAKE).unwrap_err().line(), refusal);
-}
-
-#[test]
-fn an_older_host_gets_no_link_to_merge() {
-    let [file, link] = [false, true].map(|is_link| answered(Some(&Answer::Older { is_link })));
-    assert_eq!(plan(&file, TAKE).unwrap().lines().len(), 4);
-    assert_contains(
-        &plan(&link, TAKE).unwrap_err().line(),
-        &["own/link", "--whole"],
-    );
-    assert_contains(&plan(&link, WHOLE).unwrap().lines()[0], &["replace"]);
 }
 
 #[test]

@@ -54,7 +54,6 @@ pub(super) fn choose_service(
                 &options(network),
                 crate::protect::installed::Installed::find(&[])?,
                 &[],
-                true,
             )?,
             Moves::new(),
         ),

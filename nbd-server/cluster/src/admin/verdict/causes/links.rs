@@ -5,7 +5,7 @@ use replicator::status::ailment::Ailment;
 use crate::admin::quorums::quorum_of;
 use crate::admin::verdict::cluster_view::{ClusterView, ailment, is_connected, outsider, peer};
 use crate::admin::verdict::words::after;
-use crate::admin::verdict::{Cause, Quote, Urgency};
+use crate::admin::verdict::{Cause, Urgency};
 use crate::admin::{Advice, Code, Connection, Report, Role, Silence, SilenceKind, repairs};
 use crate::config::{Node, NodeRole};
 
@@ -48,7 +48,7 @@ fn wrong_addresses(cluster: &ClusterView<'_>, host: &str) -> Option<Cause> {
     let file = cluster.config.file.display();
     let edit = Advice::manual(host, format!("give each node its own address in {file}"));
     let cause = Cause {
-        quote: quoted.map(|(name, _)| Quote::Silence(name.into())),
+        quoted_silence: quoted.map(|(name, _)| name.into()),
         ..Cause::new(Code::Refused, None, Urgency::Absence, text).with([edit])
     };
     Some(cause.with(report.map(|_| repairs::adjust(cluster.config, host))))
@@ -112,7 +112,7 @@ fn away(cluster: &ClusterView<'_>, primary: Option<&str>, node: &Node, silence: 
             )]
         };
         return cause(Code::Refused, silence.why.clone())
-            .quoting(Quote::Silence(name.into()))
+            .quoting_silence_of(name)
             .with(steps);
     }
     if silence.kind == SilenceKind::Refused && node.runs_repl_witness() && cluster.is_locked_out() {
@@ -133,7 +133,7 @@ fn away(cluster: &ClusterView<'_>, primary: Option<&str>, node: &Node, silence: 
         };
         let then = (!node.runs_repl_witness()).then(|| repairs::restart(node));
         return cause(Code::Refused, silence.why.clone())
-            .quoting(Quote::Silence(name.into()))
+            .quoting_silence_of(name)
             .with([step])
             .with(then);
     }
@@ -207,7 +207,7 @@ fn mute(cluster: &ClusterView<'_>, name: &str, silence: &Silence) -> Cause {
         false => "if it runs, check its firewall, address and certificates, or it cannot reconnect",
     };
     Cause::new(Code::Unreachable, Some(name), Urgency::Fault, text)
-        .quoting(Quote::Silence(name.into()))
+        .quoting_silence_of(name)
         .with([Advice::manual(name, step)])
 }
 
@@ -219,21 +219,11 @@ fn stands_alone<'a>(cluster: &ClusterView<'a>, node: &Node, other: &Node) -> Opt
 }
 
 fn disconnected(cluster: &ClusterView<'_>, node: &Node, other: &Node) -> Option<Cause> {
-    let report = stands_alone(cluster, node, other)?;
+    stands_alone(cluster, node, other)?;
     let (name, other) = (node.name.as_str(), other.name.as_str());
-    let reason = peer(report, other)?
-        .connection_reason
-        .as_deref()
-        .unwrap_or_default();
-    // A released node tells only in its reason whether a forced promotion is the cause.
-    let (why, step) = match report.diagnosis {
-        Some(_) => {
-            let (text, arguments) = (format!("connect it to {other}"), format!("connect {other}"));
-            ("", Advice::replctl(cluster.config, name, text, &arguments))
-        }
-        None => (reason, Advice::manual(name, "follow that message")),
-    };
-    let text = format!("{name} is disconnected from {other}{}", after(": ", why));
+    let (text, arguments) = (format!("connect it to {other}"), format!("connect {other}"));
+    let step = Advice::replctl(cluster.config, name, text, &arguments);
+    let text = format!("{name} is disconnected from {other}");
     Some(Cause::new(Code::Standalone, None, Urgency::Absence, text).with([step]))
 }
 

@@ -2,9 +2,8 @@
 //! each is one cause of the whole cluster.
 
 use crate::admin::verdict::cluster_view::ClusterView;
-use crate::admin::verdict::words::are;
 use crate::admin::verdict::{Cause, Urgency};
-use crate::admin::{Code, Report, Role, faults};
+use crate::admin::{Code, Report, faults};
 
 pub(super) fn find(cluster: &ClusterView<'_>, primary: Option<&str>) -> Vec<Cause> {
     let is_ready = |r: &Report| r.phase().is_some() && !r.has(Code::Rewinding);
@@ -19,30 +18,11 @@ pub(super) fn find(cluster: &ClusterView<'_>, primary: Option<&str>) -> Vec<Caus
         };
         // `service start` waits for the service, so the repair of the Primary comes first.
         let advice = (code == Code::Maintenance || can_start).then_some(finding.advice);
-        let cause = Cause::new(code, None, urgency, finding.text + &exceptions(cluster));
+        let cause = Cause::new(code, None, urgency, finding.text);
         Some(cause.with(advice.unwrap_or_default()))
     };
     let maintenance = cause(Code::Maintenance, faults::maintenance);
     let stopped = cause(Code::ServiceStopped, faults::service_stopped);
     // `service start` works in maintenance, but the end of maintenance starts no stopped service.
     stopped.into_iter().chain(maintenance).collect()
-}
-
-/// Names the data nodes that act as if there were no order.
-fn exceptions(cluster: &ClusterView<'_>) -> String {
-    let ignores = |report: &&Report| {
-        report.role != Role::Witness
-            && report
-                .service
-                .as_ref()
-                .is_none_or(|service| service.ignores_orders)
-    };
-    let older = cluster.reports().filter(ignores).map(|r| r.node.as_str());
-    match Vec::from_iter(older).as_slice() {
-        [] => String::new(),
-        older => format!(
-            "; but {} too old for this order, and may start the service",
-            are(older)
-        ),
-    }
 }

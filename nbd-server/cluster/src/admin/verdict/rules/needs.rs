@@ -16,7 +16,7 @@ pub(super) fn of_standby(pair: Pair<'_>) -> Found {
 
 /// Names the needs of `model` that `host` lacks.
 fn unmet(model: Host<'_>, host: Host<'_>) -> Found {
-    // Up to version 0.6.0 no host reports them, which is not worth a notice during each update.
+    // A host that does not report them is not worth a notice.
     if !model.facts.has(&EQUIPMENT) || !host.facts.has(&EQUIPMENT) {
         return Ok(Vec::new());
     }

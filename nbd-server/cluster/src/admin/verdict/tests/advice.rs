@@ -145,7 +145,7 @@ fn promote_is_advised_only_where_it_succeeds_and_nothing_else_does_it() {
 }
 
 #[test]
-fn the_texts_of_a_released_node_are_shown() {
+fn the_texts_of_a_node_without_codes_are_shown() {
     let mut scene = Scene::new("abc");
     scene.report("b").diagnosis = None;
     let status = scene.of("b");

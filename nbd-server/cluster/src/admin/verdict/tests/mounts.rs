@@ -213,13 +213,7 @@ fn the_primary_mounts_a_volume_once_and_only_if_nothing_uses_it() {
 }
 
 #[test]
-fn neither_a_released_node_nor_a_managed_one_adds_a_promotion() {
-    let mut scene = mounted(Use::Attach);
-    demote(&mut scene);
-    scene.of("a").quorum = Some(false);
-    let step = Advice::run("a", "mend it", "umount /x && replctl --node a promote");
-    find(&mut scene, "a", fault(Code::DeadMount).with_advice([step]));
-    assert_eq!(scene.commands(), ["c# replctl promote"]);
+fn a_managed_node_adds_no_promotion() {
     for of in [Use::Pacemaker, Use::Protect] {
         let mut scene = mounted(of);
         demote(&mut scene);

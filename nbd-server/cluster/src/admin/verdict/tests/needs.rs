@@ -32,7 +32,7 @@ fn a_lack_counts_only_if_the_active_host_or_the_standby_itself_knows_the_need() 
 }
 
 #[test]
-fn a_host_of_an_older_version_gets_no_word_about_its_software() {
+fn a_host_without_that_fact_gets_no_word_about_its_software() {
     let mut scene = Scene::new("abw");
     equip(&mut scene, "a", &[&Need::Unit("pbx.service".into())], &[]);
     scene.report("b").facts.get_or_insert_default();

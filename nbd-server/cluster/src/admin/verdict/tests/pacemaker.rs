@@ -199,7 +199,8 @@ fn a_restart_in_place_does_not_depend_on_the_view() {
 fn the_chosen_host_must_be_fit_and_its_repair_goes_through_a_standby() {
     let mut scene = Scene::new("abc");
     tell(&mut scene, "a", Ok(view(Some("b"), &[])));
-    let restart = Advice::run("b", "restart repld", "systemctl restart repld@pbx");
+    let restart = Advice::run("b", "restart repld", "systemctl restart repld@pbx")
+        .doing(crate::admin::advice::Action::StopNode);
     scene.finds(
         "b",
         Finding::new(Code::DiskFull, Severity::Degraded, "full", "act").with_advice([restart]),

@@ -56,20 +56,6 @@ fn either_host_may_stop_if_it_can_hand_over_its_vote() {
 }
 
 #[test]
-fn an_older_version_on_either_host_neither_fails_over_nor_hands_over() {
-    for old in ["a", "b"] {
-        let mut scene = scene("ab");
-        scene.diagnosis(old).partner_connections = None;
-        assert_eq!(may_stop(&scene), [false, false]);
-        let summary = scene.verdict().summary;
-        assert!(
-            summary.ends_with("install this version on both hosts"),
-            "{summary}"
-        );
-    }
-}
-
-#[test]
 fn the_survivor_waits_for_the_fence_and_a_confirmation_reaches_pacemaker_too() {
     for (survivor, lost) in [("a", "b"), ("b", "a")] {
         let mut scene = scene("ab");

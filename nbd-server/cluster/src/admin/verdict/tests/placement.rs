@@ -43,20 +43,6 @@ fn the_start_of_a_stopped_service_is_advised_only_with_a_primary() {
 }
 
 #[test]
-fn a_host_that_is_too_old_for_an_order_is_named() {
-    let mut scene = ordered(faults::maintenance, Phase::Running);
-    assert!(!scene.verdict().text.contains("too old"));
-    let old_supervisor = ServiceState {
-        ignores_orders: true,
-        ..ServiceState::default()
-    };
-    for service in [None, Some(old_supervisor)] {
-        scene.report("b").service = service;
-        assert!(scene.verdict().text.contains("but b is too old"));
-    }
-}
-
-#[test]
 fn a_host_without_the_gateway_is_no_successor_unless_the_primary_lacks_it_too() {
     let mut scene = Scene::with_failover("abw");
     for (name, may_stop) in [("b", false), ("a", true)] {
@@ -83,7 +69,6 @@ fn lose(scene: &mut Scene, name: &str, lost: &[&str], awaited_move: Option<&str>
         } else {
             Phase::Stopped
         },
-        orders: Some(Default::default()),
         networks: lost.iter().map(entry).collect(),
         awaited_move: awaited_move.map(str::to_owned),
         ..ServiceReport::default()

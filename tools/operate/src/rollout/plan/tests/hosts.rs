@@ -7,13 +7,13 @@ use std::rc::Rc;
 
 use repl_base::Failure;
 use repl_base::procedure::{Consent, Plan, Procedure};
+use repl_cluster::admin::adjusted::{Line, Meaning};
 use repl_cluster::config::Config;
 use repl_cluster::config::history::History;
 use repl_service::files::lists::List;
 use repl_testing::model::Model;
 
-use crate::outdated::has_new_data;
-use crate::released::NEW_DATA;
+use crate::outdated::{NEW_DATA, has_new_data};
 use crate::rollout::facts::{Answer, Facts, Host, Primary, Task};
 use crate::rollout::remote_file::{Keep, RemoteFile};
 use crate::rollout::step::{Action, Step};
@@ -149,17 +149,16 @@ impl Cluster {
                 .supervisor
                 .as_ref()
                 .filter(is_old)
-                .map_or("", |_| NEW_DATA);
+                .map(|_| Line::new(NEW_DATA).means(Meaning::NewData));
             Host {
                 name: machine.name.clone(),
                 file: read(FILE.into()),
                 file_with_change: machine.text().as_ref().and_then(with_change),
                 history_file: read(History::path(FILE.as_ref())),
                 task: machine.task,
-                answer: machine
-                    .repld
-                    .as_ref()
-                    .map_or(Answer::RepldIsStopped, |_| previewed(preview)),
+                answer: machine.repld.as_ref().map_or(Answer::RepldIsStopped, |_| {
+                    Answer::Preview(Vec::from_iter(preview))
+                }),
                 host_name: machine.name.clone(),
                 has_node: machine.repld.is_some(),
                 is_supervised: machine.supervisor.is_some(),
@@ -358,9 +357,4 @@ impl Model for Cluster {
             assert_eq!(machine.files, self.machines[0].files);
         }
     }
-}
-
-/// Returns the answer of a host that prints this text.
-pub(super) fn previewed(text: &str) -> Answer {
-    Answer::Preview(crate::rollout::outcome::read(text.as_bytes()))
 }
