@@ -39,7 +39,7 @@ pub(super) fn adopt(migration: &mut Migration<'_>, args: &Takeover) -> Result<()
         migration.reach(Step::Switched)?;
     }
     if !args.start {
-        let text = format!("Start repld, then run `{replctl} promote` and `{replctl} upgrade`.");
+        let text = format!("Start repld, then run `{replctl} promote`.");
         return print(&format!("{me} has adopted the disks of {name}. {text}\n")).map(drop);
     }
     daemon::serve(migration)?;

@@ -20,7 +20,7 @@ use repl_cluster::host::child;
 use super::migration::Migration;
 use super::service;
 
-/// The time-out of a promotion, and of raising the feature level.
+/// The time-out of a promotion.
 const TIMEOUT_MS: u64 = 30_000;
 /// How long `repld` may take to answer after its start, or to end.
 const LIMIT: Duration = Duration::from_secs(90);
@@ -90,10 +90,7 @@ pub(super) fn serve(migration: &mut Migration<'_>) -> Result<(), Failure> {
     // After a reboot, DRBD may be up without its disks.
     migration.stop_drbd()?;
     start(migration)?;
-    promote(migration)?;
-    // An adopted resource starts at level 0, at which a device cannot reconnect.
-    let timeout_ms = TIMEOUT_MS;
-    send(migration.node, &Request::Upgrade { timeout_ms })
+    promote(migration)
 }
 
 /// Stops `repld`, and keeps it from starting at boot.

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use repl_base::ui::explain::Code;
-use repl_check::{Host, Outcome};
+use repl_check::Outcome;
 use repl_cluster::admin::problem::Problem;
 use repl_cluster::config::{Ack, Config, NodeRole, OnNoQuorum};
-use repl_service::required_settings::{LEASE_MS, has_last_host, level_obstacle};
+use repl_service::required_settings::{LEASE_MS, has_last_host};
 
 use super::services::passed_unless;
 
@@ -17,15 +17,6 @@ const STOP_TIME: Duration = Duration::from_secs(10);
 
 pub(super) fn check(config: &Config) -> Vec<Outcome> {
     passed_unless(risks(config), "the settings tolerate short interruptions")
-}
-
-/// Warns if the running resource cannot use `continue_alone`.
-pub(super) fn check_level(host: &Host<'_>) -> Option<Problem> {
-    let report = (host.report.as_ref()).filter(|_| host.config.continues_alone)?;
-    Some(Problem::warning(
-        Code::RiskySetting,
-        level_obstacle(report)?,
-    ))
 }
 
 fn risks(config: &Config) -> Vec<Problem> {
@@ -49,7 +40,7 @@ fn risks(config: &Config) -> Vec<Problem> {
         name(
             "continue_alone = false",
             "the last host stops serving while the witness is away",
-            "install this version, set continue_alone = true under [policy]",
+            "set continue_alone = true under [policy]",
         );
     }
     if policy.disk_timeout_ms <= DISK_STALL_MS {

@@ -8,7 +8,7 @@ mod services;
 mod ties;
 mod update;
 
-use repl_check::Stage::{Cluster, Daemon, Files, Paths, Platform, Start};
+use repl_check::Stage::{Cluster, Files, Paths, Platform, Start};
 use repl_check::User::{Check, Init, Protect};
 use repl_check::{Host, Observer, always, of_service, row};
 use repl_cluster::admin::Code;
@@ -62,7 +62,6 @@ pub fn rows() -> Vec<Observer> {
         row(Platform, "backup", checks, has_service, services::no_backup),
         row(Platform, "notify", checks, has_service, services::no_alerts),
         row(Paths, "backup", &[Check], always, repository::check),
-        row(Daemon, "policy", &[Check], always, call_loss::check_level),
         // The steps after an update, in the order in which to take them.
         row(Cluster, "update", &[Check], always, |h| update::copies::steps(h.config, h.node)),
         row(Cluster, "update", &[Check], always, update::of_programs),

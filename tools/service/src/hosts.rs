@@ -31,7 +31,7 @@ pub struct Host<'a> {
     pub step: Step,
     pub lease_ms: u32,
     pub undo_bytes: Option<u64>,
-    pub last_host: Option<LastHost>,
+    pub continues_alone: bool,
 }
 
 /// The other data hosts.
@@ -74,7 +74,7 @@ impl<'a> Others<'a> {
                     step: inventory.step,
                     lease_ms: status.limits.lease_ms,
                     undo_bytes: status.undo.as_ref().and_then(|undo| undo.size),
-                    last_host: LastHost::of(&status),
+                    continues_alone: LastHost::of(&status).is_some_and(|last| last.is_wanted),
                 }),
                 Err(why) => others
                     .silent

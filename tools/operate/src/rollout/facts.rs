@@ -28,7 +28,6 @@ pub(super) struct Facts {
     pub primary: Option<Primary>,
     /// The paths of each data host that has answered.
     pub paths: BTreeMap<String, Vec<PathStatus>>,
-    pub feature_level: Option<u16>,
     pub is_in_maintenance: bool,
     /// Whether `service stop` is in force.
     pub is_stopped: bool,

@@ -16,7 +16,6 @@ use repl_cluster::config::history::History;
 use repl_cluster::config::{Config, Node, NodeRole};
 use repl_cluster::host::shell::quoted;
 use repl_cluster::node::running;
-use repl_service::required_settings::usable_level;
 
 use super::companions::{self, Companion};
 use super::facts::{Answer, Facts, Host, Primary, Task, task_path};
@@ -103,8 +102,6 @@ impl<'a> Hosts<'a> {
         let paths = |report: &Report| (report.node.clone(), report.paths.clone());
         facts.paths = reports.iter().map(paths).collect();
         facts.primary = primary_among(&reports, |report| report).map(primary);
-        let newest = reports.iter().max_by_key(|report| report.feature_level);
-        facts.feature_level = newest.and_then(usable_level);
 
         // The hosts must judge the text that they would get, which depends on their files.
         let text = Target::of(&facts, request).text;

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 
 use repl_base::Failure;
 use repl_base::procedure::{Confirm, Consent};
-use repl_cluster::admin::client::report_of;
 use repl_cluster::config::{Config, ConfigError};
 use repl_cluster::host::shell::quoted;
 use repl_cluster::tls::identity::replctl;
@@ -57,10 +56,7 @@ fn observe(
     list: List,
     named: &[PathBuf],
 ) -> Result<Paths, Failure> {
-    let obstacle = lists::level_obstacle(&report_of(site.node)?);
-    if let Some(why) = obstacle.filter(|_| list != List::Local) {
-        return Err(Failure::Failed(why));
-    } else if list == List::Carry {
+    if list == List::Carry {
         return to_carry(config, site, named);
     }
     let paths = named.iter().map(|path| Ok((lists::plain(path)?, "")));

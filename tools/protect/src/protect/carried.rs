@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use repl_base::Failure;
 use repl_base::system::programs::wait_until;
 use repl_base::system::tree::{self, cannot};
-use repl_cluster::admin::client::report_of;
 use repl_cluster::admin::{Code, Severity};
 use repl_cluster::config::service::VolumeMount;
 use repl_service::backups::description::Setting;
@@ -25,9 +24,8 @@ fn site<'a>(Job { node, service, .. }: &'a Job<'_>) -> Site<'a> {
     Site { node, service }
 }
 
-/// Adds the known kinds and the paths of `--carry` to a new section. Returns a warning if an older
-/// version is in the way.
-pub(super) fn choose(job: &mut Job<'_>, options: &Options) -> Result<Option<String>, Failure> {
+/// Adds the known kinds and the paths of `--carry` to a new section.
+pub(super) fn choose(job: &mut Job<'_>, options: &Options) -> Result<(), Failure> {
     let site = site(job);
     let known = proposal::propose(
         site,
@@ -37,24 +35,16 @@ pub(super) fn choose(job: &mut Job<'_>, options: &Options) -> Result<Option<Stri
     let mut paths = Vec::from_iter(known.into_keys());
     lists::refuse_missing(&options.carry, |path| paths.contains(path))?;
     paths.extend(lists::to_carry(&options.carry)?);
-    match lists::level_obstacle(&report_of(job.node)?) {
-        _ if paths.is_empty() => Ok(None),
-        Some(why) if options.carry.is_empty() => Ok(Some(format!(
-            "{why}, and then `{}`.",
-            job.command("files carry")
-        ))),
-        Some(why) => Err(Failure::Failed(why)),
-        None => {
-            let service =
-                containers::with_projects(&lists::moved(&job.service, &paths, List::Carry)?);
-            job.use_section(lists::rewritten(
-                &job.record.section,
-                &job.service,
-                &service,
-            )?)?;
-            lists::refuse_unreadable(&paths).map(|()| None)
-        }
+    if paths.is_empty() {
+        return Ok(());
     }
+    let service = containers::with_projects(&lists::moved(&job.service, &paths, List::Carry)?);
+    job.use_section(lists::rewritten(
+        &job.record.section,
+        &job.service,
+        &service,
+    )?)?;
+    lists::refuse_unreadable(&paths)
 }
 
 /// Returns the paragraphs for the plan of a host.
@@ -76,20 +66,13 @@ pub(super) fn losses(job: &Job<'_>) -> Vec<String> {
     neighbours::notices(site(job))
 }
 
-/// Refuses to write `carry` while a host could not read it. Drops the `settings` that come with
-/// the volume, and warns of the paths that only the backup's `old` config carries.
+/// Drops the `settings` that come with the volume, and warns of the paths that only the backup's
+/// `old` config carries.
 pub(super) fn fit_restore(
     job: &Job<'_>,
     old: &toml::Table,
     settings: &mut Vec<Setting>,
-) -> Result<Option<String>, Failure> {
-    // A restore has passed this check before its forced promotion, which starts at a low level.
-    let adds_keys = job.config.service.is_none()
-        && job.record.restore.is_none()
-        && !(job.service.carry.is_empty() && job.service.compare.is_empty());
-    if let Some(why) = lists::level_obstacle(&report_of(job.node)?).filter(|_| adds_keys) {
-        bail!("the backup's service has newer keys; {why}");
-    }
+) -> Option<String> {
     let paths = old
         .get("service")
         .and_then(|service| service.get("carry")?.as_array());
@@ -102,11 +85,11 @@ pub(super) fn fit_restore(
             .iter()
             .all(|setting| setting.path.as_os_str() != *path)
     });
-    Ok((!left.is_empty()).then(|| {
+    (!left.is_empty()).then(|| {
         format!(
             "the backup has {left:?}, which are installed only if carry under [service] lists them."
         )
-    }))
+    })
 }
 
 /// Waits until this new standby has compared itself with the active host, and prints the differences.

@@ -44,8 +44,6 @@ pub(super) fn survey(
     args: &ProtectArgs,
 ) -> Result<Survey, Failure> {
     let me = &job.node.name;
-    let mut no_carry = None;
-    let mut no_gateways = None;
     let mut left_behind = String::new();
     if job.own_section()?.is_some() {
         check_options(job, args)?;
@@ -61,8 +59,8 @@ pub(super) fn survey(
         if let Some(dir) = job.directories().iter().find(|dir| !dir.is_dir()) {
             return Err(usage!("--directory {dir:?} is not a directory"));
         }
-        no_gateways = gateways::choose(job, &args.options.gateway, Routers::Add)?;
-        no_carry = carried::choose(job, &args.options)?;
+        gateways::choose(job, &args.options.gateway, Routers::Add)?;
+        carried::choose(job, &args.options)?;
         if args.options.recover_calls {
             freeswitch::add_key(job)?;
         }
@@ -79,7 +77,7 @@ pub(super) fn survey(
     let held = network::check(&job.service)?;
     network::check_free(&job.service)?;
     others.compare(&job.service, &stats, None)?;
-    let warning = policy::choose(job, others, None)?;
+    policy::choose(job, None)?;
     let no_undo = super::undo_file::choose(job, args.undo_size, None)?;
     let of_spares = super::spare_path::choose(job, others, None, args.no_spare_path)?;
     job.record.was_supervised = plan::first_progress(facts).was_supervised;
@@ -119,13 +117,10 @@ pub(super) fn survey(
             running::warnings(job),
             Vec::from_iter(super::dependents::warning(&job.service.units)?),
             network::warnings(&job.service),
-            Vec::from_iter(no_gateways),
             local.warnings,
-            Vec::from_iter(warning),
             Vec::from_iter(no_undo),
             of_spares,
             of_settings,
-            Vec::from_iter(no_carry),
         ]
         .concat(),
         mounts: job.service.mounts.clone(),

@@ -8,7 +8,6 @@ use repl_base::procedure::check_interrupt;
 use repl_base::system::paths::real;
 use repl_base::system::programs::{self, within};
 use repl_base::system::systemd;
-use repl_cluster::admin::client::report_of;
 use repl_cluster::admin::impairment::Causes;
 use repl_service::protocols::freeswitch::console::Console;
 use repl_service::protocols::freeswitch::loaded::Loaded;
@@ -17,7 +16,6 @@ use repl_service::protocols::freeswitch::store::{self, Store};
 use repl_service::protocols::freeswitch::{
     DATABASE_DIR, SETTINGS_DIR, UNIT, fusionpbx, host_name, is_part_of,
 };
-use repl_service::required_settings::{RECOVERY_KEYS, keys_obstacle};
 
 use super::job::{DAEMON_WAIT, Job};
 use super::transfer;
@@ -49,8 +47,6 @@ pub(super) fn add_key(job: &mut Job<'_>) -> Result<(), Failure> {
             "only FreeSWITCH can recover calls, and this service has no freeswitch.service: leave \
              out --recover-calls"
         ));
-    } else if let Some(why) = keys_obstacle(&report_of(job.node)?, RECOVERY_KEYS) {
-        return Err(Failure::Failed(why));
     }
     let mut document = job
         .record

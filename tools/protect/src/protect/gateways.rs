@@ -3,10 +3,8 @@
 use std::net::IpAddr;
 
 use repl_base::Failure;
-use repl_cluster::admin::client::report_of;
 use repl_cluster::config::service::ServiceConfig;
 use repl_failover::{gateway, source};
-use repl_service::required_settings::{NETWORK_KEYS, keys_obstacle};
 use toml_edit::{Array, DocumentMut, value};
 
 use super::job::Job;
@@ -95,12 +93,8 @@ fn candidates(job: &Job<'_>) -> Result<Vec<IpAddr>, Failure> {
     Ok(routers)
 }
 
-/// Writes the gateways into the new section. Returns a warning if an older version is in the way.
-pub(super) fn choose(
-    job: &mut Job<'_>,
-    given: &[String],
-    routers: Routers,
-) -> Result<Option<String>, Failure> {
+/// Writes the gateways into the new section.
+pub(super) fn choose(job: &mut Job<'_>, given: &[String], routers: Routers) -> Result<(), Failure> {
     let given = parse(given)?;
     if given.is_none() {
         (job.service.gateway, job.service.other_gateways) = (None, Vec::new());
@@ -112,22 +106,8 @@ pub(super) fn choose(
     };
     let given = given.unwrap_or_default();
     let answers = |ip| gateway::answers(&job.service, ip) == Some(true);
-    let mut service = completed(&job.service, &given, &routers, answers)?;
-    let mut warning = None;
-    // A resumed restore has passed this check before its forced promotion lowered the level.
-    let adds_keys = service.has_network_keys() && job.record.restore.is_none();
-    if adds_keys && let Some(why) = keys_obstacle(&report_of(job.node)?, NETWORK_KEYS) {
-        if job.service.has_network_keys() || given.len() > 1 {
-            return Err(Failure::Failed(why));
-        }
-        // An older version has one gateway, in whichever network.
-        service.gateway = given.first().copied().or(service.gateway);
-        service.other_gateways.clear();
-        warning = Some(format!(
-            "only one network can have a gateway, because {why}. Then add other_gateways to [service]."
-        ));
-    }
-    write(job, &service).map(|()| warning)
+    let service = completed(&job.service, &given, &routers, answers)?;
+    write(job, &service)
 }
 
 fn write(job: &mut Job<'_>, service: &ServiceConfig) -> Result<(), Failure> {

@@ -77,7 +77,7 @@ pub(super) fn survey(
     warnings.extend(checks::observe(job, false));
     warnings.extend(super::local_dirs::warnings(job)?);
     warnings.extend(carried::losses(job));
-    warnings.extend(policy::choose(job, others, Some(model))?);
+    policy::choose(job, Some(model))?;
     warnings.extend(super::undo_file::choose(job, args.undo_size, Some(model))?);
     warnings.extend(spare_path::choose(
         job,

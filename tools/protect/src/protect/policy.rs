@@ -4,49 +4,22 @@
 //! that parses to the intended config. All other text stays as it is.
 
 use repl_base::Failure;
-use repl_cluster::admin::client::report_of;
-use repl_cluster::admin::last_host::LastHost;
-use repl_service::hosts::{Host, Others};
-use repl_service::required_settings::{CONTINUE_ALONE, LEASE_MS, has_last_host, level_obstacle};
+use repl_service::hosts::Host;
+use repl_service::required_settings::{CONTINUE_ALONE, LEASE_MS, has_last_host};
 use toml::{Table, Value};
 
 use super::job::Job;
 
 const TABLE: &str = "policy";
-/// Chooses the settings of a run: those of `model`, or else the patient ones. Returns a warning if
-/// an older version is in the way.
-pub(super) fn choose(
-    job: &mut Job<'_>,
-    others: &Others<'_>,
-    model: Option<&Host<'_>>,
-) -> Result<Option<String>, Failure> {
+
+/// Chooses the settings of a run: those of `model`, or else the patient ones.
+pub(super) fn choose(job: &mut Job<'_>, model: Option<&Host<'_>>) -> Result<(), Failure> {
     let lease_ms = model.map_or(LEASE_MS, |host| host.lease_ms);
     let mut settings = Table::from_iter([("lease_ms".to_owned(), lease_ms.into())]);
-    let is_wanted = match model {
-        Some(host) => host.last_host.is_some_and(|last| last.is_wanted),
-        None => has_last_host(job.config),
-    };
-    let own = report_of(job.node)?;
-    // An older `repld` refuses a file with the key, and operators copy the file between hosts.
-    let hosts = others.hosts.iter().map(|host| (host.node, host.last_host));
-    let older = hosts
-        .chain([(job.node, LastHost::of(&own))])
-        .find(|(_, last)| last.is_none());
-    let warning = match older {
-        _ if !is_wanted => None,
-        Some((node, _)) => Some(format!(
-            "{} runs an older repld, so the last host will need the witness. After the update, \
-             `{}` names the setting for that.",
-            node.name,
-            job.command("check")
-        )),
-        None => {
-            settings.insert(CONTINUE_ALONE.to_owned(), true.into());
-            level_obstacle(&own).map(|text| text + ".")
-        }
-    };
-    job.use_settings(settings)?;
-    Ok(warning)
+    if model.map_or_else(|| has_last_host(job.config), |host| host.continues_alone) {
+        settings.insert(CONTINUE_ALONE.to_owned(), true.into());
+    }
+    job.use_settings(settings)
 }
 
 /// Parses a config into `[policy]` and all other keys.

@@ -8,7 +8,6 @@ mod own;
 use std::net::{IpAddr, SocketAddr};
 
 use repl_base::Failure;
-use repl_cluster::admin::client::report_of;
 use repl_cluster::admin::inventory::{Query, Spares, Step};
 use repl_cluster::config::service::VirtualAddress;
 use repl_cluster::config::{Node, NodeRole};
@@ -16,7 +15,6 @@ use repl_cluster::node::protection::spares_of;
 use repl_cluster::tls::identity::Identity;
 use repl_failover::interfaces;
 use repl_service::hosts::{Host, Others};
-use repl_service::required_settings::{SPARE_KEYS, keys_obstacle};
 use toml_edit::{Array, DocumentMut, Item, TableLike, Value};
 
 use super::job::Job;
@@ -61,7 +59,7 @@ pub(super) fn choose(
              on {0}, or leave the option out",
             model.node.name
         ));
-    } else if let Some(why) = obstacle(job, &wanted)? {
+    } else if let Some(why) = obstacle(job, &wanted) {
         return Ok(vec![not_added(&why)]);
     }
     let own = wanted.get(&job.node.name).into_iter().flatten();
@@ -78,19 +76,17 @@ fn not_added(why: &str) -> String {
 }
 
 /// Returns why this host must not write the key, or open the port.
-fn obstacle(job: &Job<'_>, wanted: &Spares) -> Result<Option<String>, Failure> {
+fn obstacle(job: &Job<'_>, wanted: &Spares) -> Option<String> {
     let has_identity = Identity::load(job.config, job.node).is_ok_and(|own| own.is_some());
     if job.config.tls.insecure || !has_identity {
-        return Ok(Some("the config allows connections without TLS".to_owned()));
-    } else if let Some(why) = keys_obstacle(&report_of(job.node)?, SPARE_KEYS) {
-        return Ok(Some(why));
+        return Some("the config allows connections without TLS".to_owned());
     }
     // The list may be that of another host, whose operator has written it.
     let mut all = wanted.values().flatten().map(SocketAddr::ip);
-    Ok(all.find_map(|ip| match is_virtual(job, ip) {
+    all.find_map(|ip| match is_virtual(job, ip) {
         true => Some(format!("{ip} is a virtual address")),
         false => (!is_private(ip)).then(|| format!("{ip} is not a private address")),
-    }))
+    })
 }
 
 fn is_virtual(job: &Job<'_>, ip: IpAddr) -> bool {

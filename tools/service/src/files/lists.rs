@@ -4,25 +4,18 @@ use std::path::{Path, PathBuf};
 
 use repl_base::Failure;
 use repl_base::system::mounts;
-use repl_cluster::admin::Report;
 use repl_cluster::config::service::{ServiceConfig, has_host_identity};
 use toml_edit::{Array, DocumentMut};
 
 use super::carry::{self, proposal};
 use super::class::{is_below, is_job, is_of_one_host};
 use super::footprint::named::way_to;
-use crate::required_settings::{FILE_KEYS, keys_obstacle};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum List {
     Carry,
     Compare,
     Local,
-}
-
-/// Returns the remedy unless every host can read the lists, now and later.
-pub fn level_obstacle(report: &Report) -> Option<String> {
-    keys_obstacle(report, FILE_KEYS)
 }
 
 /// Returns a path as the lists have it: absolute, and without links above its last name.

@@ -16,8 +16,6 @@ use repl_volume::attach;
 use super::peers::{self, keeps_majority};
 use super::{POLL, no_keeper, refusal};
 
-/// The first feature level with reservations.
-const RESERVATION_LEVEL: u16 = 2;
 /// How long to wait for a service that has just been started, or for the first report of
 /// `auto-failover`.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,13 +36,9 @@ pub(super) fn run(config: &Config, node: &Node, status: &Report) -> Result<(), F
     if status.role != Role::Primary {
         return check_majority(config, node, status);
     }
-    // Below that level `repld` itself refuses, and its advice has to come first.
-    if status.feature_level >= Some(RESERVATION_LEVEL) {
-        check_devices(node)?;
-        check_owners(config, running.as_ref(), node)?;
-        check_service(config, node, status)?;
-    }
-    Ok(())
+    check_devices(node)?;
+    check_owners(config, running.as_ref(), node)?;
+    check_service(config, node, status)
 }
 
 /// Refuses if the Primary needs this node.

@@ -16,7 +16,7 @@ use repl_cluster::config::{Config, Node};
 use repl_cluster::host::shell::quoted;
 use repl_cluster::node::attached::space::mount_points;
 use repl_cluster::node::rewind::state::RewindState;
-use replicator::meta::bookmark::{BOOKMARK_LEVEL, Bookmark};
+use replicator::meta::bookmark::Bookmark;
 use replicator::undo::point::Point;
 
 use super::local;
@@ -152,10 +152,6 @@ pub fn ready_primary(node: &Node) -> Result<Report, Failure> {
         _ if report.role != Role::Primary => (
             ExitCode::Failed,
             "this node is not Primary: run this command on the Primary; see replctl status --all",
-        ),
-        _ if report.feature_level < Some(BOOKMARK_LEVEL) => (
-            ExitCode::Failed,
-            "the resource has no marks and rewinds yet: update all nodes, then run replctl upgrade",
         ),
         _ if report.suspended == Suspended::User => (
             ExitCode::Failed,

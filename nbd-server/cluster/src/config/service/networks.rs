@@ -106,12 +106,6 @@ impl ServiceConfig {
         self.gateway.iter().chain(&self.other_gateways).copied()
     }
 
-    /// Whether the section has a key for the other networks, which needs feature level 7.
-    #[must_use]
-    pub fn has_network_keys(&self) -> bool {
-        !self.other_gateways.is_empty() || self.network_move_wait.is_some()
-    }
-
     /// Checks that `ip` can be the next entry of `other_gateways`.
     pub(super) fn check_other_gateway(&self, ip: IpAddr) -> Result<IpAddr, String> {
         if self.gateway == Some(ip) || self.phone_addresses().iter().any(|a| a.contains(ip)) {

@@ -2,13 +2,8 @@
 
 use repl_cluster::admin::adjusted::Meaning;
 use repl_cluster::admin::paths::{PathState, PathStatus};
-use repl_cluster::config::Config;
 use repl_cluster::config::history::Digest;
-use repl_cluster::node::protection::spares_of;
 use repl_cluster::tls::identity::replctl;
-use repl_service::required_settings::{
-    FILE_KEYS, NETWORK_KEYS, RECOVERY_KEYS, SPARE_KEYS, keys_obstacle_at,
-};
 
 use super::{Planner, Refusal};
 use crate::rollout::edits;
@@ -28,7 +23,7 @@ impl Planner<'_> {
                 return Err(format!("on {}: {why}", work.host.name).into());
             }
         }
-        Ok(self.check_level()?)
+        Ok(())
     }
 
     /// Refuses to remove a path that works if the peer answers on none of the remaining ones.
@@ -129,34 +124,6 @@ impl Planner<'_> {
         );
         Err(Refusal { shown, why })
     }
-
-    /// Covers the hosts that ssh has not reached, and keeps the way back to an older version open.
-    fn check_level(&self) -> Result<(), String> {
-        let known = late_keys(&self.runs);
-        let added = late_keys(self.config)
-            .into_iter()
-            .find(|keys| !known.contains(keys));
-        let obstacle = added.and_then(|keys| keys_obstacle_at(self.facts.feature_level?, keys));
-        obstacle.map_or(Ok(()), Err)
-    }
-}
-
-/// Returns the groups of keys in a config that older versions lack.
-fn late_keys(config: &Config) -> Vec<&'static str> {
-    let service = config.service.as_ref();
-    let groups = [
-        service
-            .filter(|s| !s.carry.is_empty() || !s.compare.is_empty())
-            .and(Some(FILE_KEYS)),
-        service
-            .filter(|s| s.has_network_keys())
-            .and(Some(NETWORK_KEYS)),
-        service
-            .filter(|s| s.recovers_calls)
-            .and(Some(RECOVERY_KEYS)),
-        (!spares_of(config).is_empty()).then_some(SPARE_KEYS),
-    ];
-    groups.into_iter().flatten().collect()
 }
 
 fn objection(answer: &Answer) -> Option<String> {

@@ -354,27 +354,6 @@ fn a_missing_backup_table_is_no_edit_until_a_history_exists() {
 }
 
 #[test]
-fn a_new_key_needs_its_feature_level() {
-    let keys = [
-        "carry = ['/x']",
-        "compare = ['/x']",
-        "network_move_wait_ms = 1",
-    ]
-    .map(|key| config("ab") + key);
-    let spare = config("ab").replace(
-        "name = 'a'",
-        "name = 'a'\nspare_addresses = ['10.1.0.1:7789']",
-    );
-    for text in keys.iter().chain([&spare]) {
-        change(&config("ab"), text)
-            .refuses("feature level 7", |facts| facts.feature_level = Some(6));
-        change(&config("ab"), text).plan_if(|facts| facts.feature_level = Some(7));
-        change(text, text).plan_if(|facts| facts.feature_level = Some(6));
-        change(text, &config("ab")).plan_if(|facts| facts.feature_level = Some(6));
-    }
-}
-
-#[test]
 fn the_only_working_path_stays() {
     use PathState::{NoAnswer, Works};
     let paths = |first, spare| {

@@ -4,19 +4,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use repl_base::Failure;
-use repl_base::nodes::send::send;
 use repl_base::procedure::check_interrupt;
 use repl_base::system::programs::{UNLIMITED, make_change, replctl, wait_until, within};
 use repl_base::system::systemd::{self, SYSTEMCTL};
 use repl_base::system::tree::cannot;
 use repl_base::system::watched::Watched;
 use repl_base::ui::when::Clock;
-use repl_cluster::admin::client::{report_of, status_of};
+use repl_cluster::admin::client::status_of;
 use repl_cluster::admin::inventory::Step as Stage;
 use repl_cluster::admin::placement::Switch;
-use repl_cluster::admin::protocol::Request;
 use repl_cluster::admin::service::Phase;
-use repl_cluster::admin::{Membership, PeerStatus};
 use repl_cluster::host::durable;
 use repl_operate::relocate::orders::{self, StopStart};
 use repl_service::hosts::Others;
@@ -55,7 +52,6 @@ pub(super) fn apply(restore: &mut Restore<'_>, action: &Action) -> Result<(), Fa
         Action::MoveHere => move_here(job),
         Action::FoundCluster => found_cluster(job),
         Action::Promote => job.promote(),
-        Action::Upgrade => upgrade(job),
         Action::Open(name) => {
             targets.insert(name.clone(), Target::open(job, work(), name)?);
             Ok(())
@@ -191,17 +187,6 @@ fn found_cluster(job: &Job<'_>) -> Result<(), Failure> {
         .stdin(lock);
     shell.run(&|| Ok(()))?;
     within(DAEMON_WAIT, || Ok(status_of(job.node).map(drop)?))
-}
-
-/// An adopted node begins at a level without marks, and so without backups.
-fn upgrade(job: &Job<'_>) -> Result<(), Failure> {
-    let report = report_of(job.node)?;
-    let is_out = |peer: &PeerStatus| peer.membership == Some(Membership::Out);
-    if report.feature_level == Some(0) && report.peers.iter().all(is_out) {
-        let timeout_ms = DAEMON_WAIT.as_secs() * 1000;
-        send(job.node, &Request::Upgrade { timeout_ms })?;
-    }
-    Ok(())
 }
 
 fn set_mark(job: &mut Job<'_>, is_withdrawn: bool) -> Result<(), Failure> {

@@ -19,7 +19,6 @@ use repl_service::backups::snapshot::Origin;
 use repl_service::hosts::Others;
 use repl_volume::attach;
 use repl_volume::undo::local;
-use replicator::meta::bookmark::BOOKMARK_LEVEL;
 use replicator::undo::geometry::survivable_bytes;
 use toml::Value;
 
@@ -92,7 +91,6 @@ pub(super) fn service_volumes(job: &Job<'_>) -> Vec<String> {
 pub(super) fn cluster(job: &Job<'_>, others: &Others<'_>) -> Result<Facts, Failure> {
     let (config, node) = (job.config, job.node);
     let (report, attached, marks) = (report_of(node)?, attach::attached(node), marks(job));
-    let can_mark = marks.is_some() && report.feature_level >= Some(BOOKMARK_LEVEL);
     let volumes = report.volumes.iter().map(|volume| OwnVolume {
         name: volume.name.clone(),
         size_bytes: volume.size,
@@ -111,7 +109,7 @@ pub(super) fn cluster(job: &Job<'_>, others: &Others<'_>) -> Result<Facts, Failu
             phase: host.and_then(|host| Some(host.report.as_ref()?.phase)),
         }
     });
-    let undo_file = config.undo_file(node).filter(|_| can_mark);
+    let undo_file = config.undo_file(node).filter(|_| marks.is_some());
     Ok(Facts {
         me: node.name.clone(),
         resource: config.resource.clone(),
@@ -172,8 +170,8 @@ pub(super) fn backup(
     }
     let (old, mut fit) = (&source.description.config, Fit::of(&source.description)?);
     let mut warnings = [&source.warnings[..], &fit.warnings].concat();
-    let moves = setup::choose_service(job, facts, wanted, &source, &mut warnings)?;
-    warnings.extend(carried::fit_restore(job, old, &mut fit.settings)?);
+    let moves = setup::choose_service(job, facts, wanted, &source)?;
+    warnings.extend(carried::fit_restore(job, old, &mut fit.settings));
     let work = Work {
         download: facts.download_dir(request),
         has_scratch: request.scratch.is_some(),

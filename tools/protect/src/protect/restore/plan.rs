@@ -206,10 +206,8 @@ fn take_volumes(steps: &mut Steps, facts: &Facts, progress: &Progress) {
         // A service that fails moves from host to host, so the Primary is known only after the stop.
         steps.add([Action::NoteStop, Action::Stop, Action::MoveHere]);
     }
-    let is_alone = progress.request.alone;
-    steps.add((is_alone && facts.is_new).then_some(Action::FoundCluster));
+    steps.add((progress.request.alone && facts.is_new).then_some(Action::FoundCluster));
     steps.add([Action::Promote]);
-    steps.add(is_alone.then_some(Action::Upgrade));
 }
 
 fn write(steps: &mut Steps, facts: &Facts, start: &Progress) {

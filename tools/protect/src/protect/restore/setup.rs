@@ -25,7 +25,6 @@ pub(super) fn choose_service(
     facts: &Facts,
     wanted: &Wanted,
     source: &Source,
-    warnings: &mut Vec<String>,
 ) -> Result<Option<Moves>, Failure> {
     let (network, has_section) = (&wanted.request.network, facts.has_section);
     let is_resumed = wanted.earlier.as_ref().is_some_and(|p| p.installs);
@@ -63,7 +62,7 @@ pub(super) fn choose_service(
         .volumes()
         .try_for_each(|volume| size_of(facts, volume).map(drop))?;
     job.use_section(text)?;
-    warnings.extend(gateways::choose(job, &network.gateway, Routers::Skip)?);
+    gateways::choose(job, &network.gateway, Routers::Skip)?;
     Ok(Some(moves))
 }
 
@@ -100,7 +99,7 @@ pub(super) fn observe(
         .and_then(|()| network::check_free(&job.service))
         .map_err(|why| failed!("{why}; --address sets another virtual address"))?;
     others.compare(&job.service, &work.fit.stats(), None)?;
-    warnings.extend(policy::choose(job, others, None)?);
+    policy::choose(job, None)?;
     warnings.extend(network::warnings(&job.service));
     warnings.extend(crate::protect::local_dirs::warnings(job)?);
     warnings.extend(undo_file::choose(job, None, None)?);

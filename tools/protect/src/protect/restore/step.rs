@@ -22,8 +22,6 @@ pub(super) enum Action {
     /// Makes a node that never had a Primary the only member.
     FoundCluster,
     Promote,
-    /// Raises the feature level of a cluster that was founded alone.
-    Upgrade,
     /// Attaches a volume, and checks its file system.
     Open(String),
     Mark,

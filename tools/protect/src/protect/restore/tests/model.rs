@@ -152,7 +152,7 @@ impl Procedure for Host {
                 other => panic!("{other:?}"),
             },
             Action::StopSupervisor => facts.phase = None,
-            Action::MoveHere | Action::Upgrade | Action::ResetSupervisor => {}
+            Action::MoveHere | Action::ResetSupervisor => {}
             Action::FoundCluster => assert!(std::mem::take(&mut facts.is_new)),
             Action::Promote => {
                 assert!(!facts.is_new || facts.silent.is_empty());
