@@ -133,12 +133,7 @@ groups:
           summary: "{{ $labels.resource }}: a backup is overdue"
           description: "replctl status shows the last good one. Run replctl backup on the Primary."
       - alert: ReplicatorVerifiedLongAgo
-        # The second part is for nodes of version 0.1.0, which report no deadline.
-        expr: >-
-          (
-            max by (resource) (repld_verify_overdue_timestamp_seconds)
-            or max by (resource) (repld_verify_clean_timestamp_seconds > 0) + 14 * 86400
-          ) < time()
+        expr: max by (resource) (repld_verify_overdue_timestamp_seconds) < time()
         for: 1h
         labels: {severity: warning}
         annotations:

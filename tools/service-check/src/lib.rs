@@ -14,7 +14,7 @@ use repl_check::{Host, Observer, always, of_service, row};
 use repl_cluster::admin::Code;
 use repl_failover::is_set_up;
 use repl_failover::watchers::{self, clients};
-use repl_service::protocols::freeswitch::fusionpbx;
+use repl_service::protocols::freeswitch::{fusionpbx, risks};
 use repl_service::systems::roots;
 use repl_service::{containers, listeners};
 
@@ -31,7 +31,6 @@ pub fn rows() -> Vec<Observer> {
     let (checks, all) = (&[Check, Init], &[Check, Init, Protect]);
     let has_service = |h: &Host<'_>| h.service().is_some();
     let is_loaded = |h: &Host<'_>| !h.has(Code::NoRestart) && !h.has(Code::OtherSettings);
-    let can_read_backups = |h: &Host<'_>| h.disk_answers() && !h.has(Code::BackupStorage);
     let fusionpbx = of_service(|_, s| fusionpbx::problems(s, &Vec::from_iter(roots(s))));
     let firewall = of_service(|h, s| {
         firewall::problem(h.config, h.plan.map_or(&[], |plan| plan.spares), s)
@@ -53,6 +52,7 @@ pub fn rows() -> Vec<Observer> {
         row(Platform, "service", all, always, of_service(|_, s| clients::problems(s))),
         row(Platform, "service", all, has_data, firewall),
         row(Platform, "service", all, has_data, fusionpbx),
+        row(Platform, "service", &[Check], always, of_service(|h, s| risks::problems(s, has_data(h)))),
         row(Platform, "service", all, has_data, of_service(|_, s| containers::skipped_hooks(s))),
         row(Platform, "service", &[Protect], has_data, of_service(|_, s| ties::limits(s))),
         row(Platform, "calls", checks, always, of_service(services::calls)),
@@ -63,12 +63,9 @@ pub fn rows() -> Vec<Observer> {
         row(Platform, "notify", checks, has_service, services::no_alerts),
         row(Paths, "backup", &[Check], always, repository::check),
         // The steps after an update, in the order in which to take them.
-        row(Cluster, "update", &[Check], always, |h| update::copies::steps(h.config, h.node)),
         row(Cluster, "update", &[Check], always, update::of_programs),
+        row(Cluster, "update", &[Check], always, |h| update::target::step(h.config)),
         row(Cluster, "update", &[Check], always, |h| update::corosync::step(h.config, h.node)),
-        row(Cluster, "update", &[Check], always, of_service(update::of_servers)),
-        row(Cluster, "update", &[Check], update::is_active, of_service(update::section::steps)),
         row(Cluster, "update", &[Check], always, update::of_hiding),
-        row(Cluster, "update", &[Check], can_read_backups, repository::adoption),
     ]
 }

@@ -9,11 +9,8 @@ use repl_cluster::admin::problem::Problem;
 use repl_cluster::config::Node;
 use repl_cluster::config::backup::Method;
 use repl_cluster::node::backups::ResultFile;
-use repl_cluster::tls::identity::replctl;
 use repl_service::backups::restic::Repository;
-use repl_service::backups::snapshot::UNKNOWN;
 use repl_service::backups::storage;
-use repl_service::update_step;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -51,22 +48,4 @@ pub(super) fn check(&Host { config, node, .. }: &Host<'_>) -> Option<Outcome> {
             Ok(text) => Ok(text),
         },
     )
-}
-
-/// Returns the step for the backups of an older version.
-pub(super) fn adoption(&Host { config, node, .. }: &Host<'_>) -> Option<Problem> {
-    let repository = open(node)?;
-    let all = match repository.snapshots(&time_limit(&repository)) {
-        Ok(all) => all,
-        Err(why) => return Some(Problem::unchecked("the list of backups", why.line())),
-    };
-    let mut own = all
-        .iter()
-        .filter(|s| s.is_described() && s.hostname == config.resource);
-    own.any(|snapshot| snapshot.cluster().is_none()).then(|| {
-        update_step::run(
-            "the backups of 0.3.0 name no cluster, so they never expire; if they are all yours",
-            format!("{} backup --adopt {UNKNOWN}", replctl(config)),
-        )
-    })
 }

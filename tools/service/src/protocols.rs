@@ -10,8 +10,6 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use repl_cluster::admin::problem::Problem;
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::host::settings;
 use servers::{Phone, PhoneProtocol, Question};
 
@@ -90,23 +88,6 @@ pub fn offer_consoles(units: &[String]) -> Vec<Box<dyn OfferConsole>> {
         }
     };
     phones(units).map(console).collect()
-}
-
-/// Returns the steps that the service's phone servers need after an update. The kernel is known to
-/// grant real-time priority from `real_time_since_ms` after the boot.
-pub fn update_steps(
-    service: &ServiceConfig,
-    is_active: bool,
-    real_time_since_ms: Option<u64>,
-) -> Vec<Problem> {
-    let steps = |phone: &Phone| match (&phone.protocol, phone.pjsip_directory) {
-        (PhoneProtocol::Asterisk, Some(dir)) if is_active => {
-            asterisk::update::steps(service, dir.as_ref(), real_time_since_ms)
-        }
-        (PhoneProtocol::Asterisk, _) => Vec::new(),
-        (PhoneProtocol::Freeswitch, _) => freeswitch::update::steps(is_active),
-    };
-    phones(&service.units).flat_map(steps).collect()
 }
 
 /// Returns the number at the start of the last line that has one and contains `noun`.

@@ -6,9 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use repl_cluster::admin::problem::Problem;
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::bounded;
+use repl_cluster::tls::identity::replctl;
 use repl_service::update_step;
-
-use super::section::add_spare;
 
 const COROSYNC: &str = "/etc/corosync/corosync.conf";
 
@@ -23,7 +22,13 @@ pub(crate) fn step(config: &Config, node: &Node) -> Option<Problem> {
         read => read.ok()?,
     };
     let ip = other_ring(&settings, node.address.ip())?;
-    let remedy = add_spare(config, node, SocketAddr::new(ip, node.address.port()));
+    let remedy = format!(
+        "add spare_addresses = [\"{}\"] to the [[node]] of {}, and likewise for the other hosts; \
+         open that port between them, and run {} adjust --all",
+        SocketAddr::new(ip, node.address.port()),
+        node.name,
+        replctl(config)
+    );
     let seen = "replication lacks Corosync's second network, so one dead cable can get a host \
                 fenced";
     Some(update_step::new(seen).fix(remedy))

@@ -12,7 +12,6 @@ use repl_cluster::host::shell::quoted;
 use repl_cluster::tls::identity::replctl;
 use repl_failover as failover;
 use repl_volume::attach;
-use replicator::wire::hello::FEATURE_LEVEL;
 
 use super::restarts::{Facts, Manager, Peer, Program, Version};
 
@@ -33,10 +32,7 @@ pub(super) fn observe(config: &Config, node: &Node, report: &Report, replies: &[
         |unit, script| main_pid(config, unit).is_some_and(|pid| reads_replaced(pid, script));
     let old = [
         (Program::Repld, repld.is_some_and(is_replaced)),
-        (
-            in_place.map_or(Program::FirstSupervisor, |_| Program::Supervisor),
-            supervisor.is_some_and(is_replaced),
-        ),
+        (Program::Supervisor, supervisor.is_some_and(is_replaced)),
         (Program::Holder, has_old_holder),
         (
             Program::Page,
@@ -45,11 +41,6 @@ pub(super) fn observe(config: &Config, node: &Node, report: &Report, replies: &[
         (Program::Reset, runs_old("reset", "reset-when-fenced")),
         (Program::Standby, runs_old("standby", "standby")),
     ];
-    let servers = helpers
-        .iter()
-        .filter(|words| words.first().is_some_and(|verb| verb == "serve-point"));
-    let points =
-        servers.filter_map(|words| attach::point::served_from(node, words.last()?.as_ref()));
     let word = |path: PathBuf| quoted(&path.to_string_lossy());
     let is_current = |peer: &&PeerStatus| {
         (peer.connection, peer.disk_state) == (Connection::Connected, DiskState::UpToDate)
@@ -84,7 +75,6 @@ pub(super) fn observe(config: &Config, node: &Node, report: &Report, replies: &[
             .into_iter()
             .map(word)
             .collect(),
-        old_points: points.map(word).collect(),
         level: (report.epoch > 0 && !report.has(Code::DrbdMove))
             .then(|| report.feature_level.unwrap_or(0)),
         peers: report
@@ -97,25 +87,12 @@ pub(super) fn observe(config: &Config, node: &Node, report: &Report, replies: &[
 
 fn peer(config: &Config, seen: &PeerStatus, replies: &[Reply]) -> Peer {
     let report = replies.iter().flatten().find(|r| r.node == seen.name);
-    // The early build of 0.1.0 answers no status request, but its connection shows its level.
-    let level = seen
-        .feature_level
-        .filter(|_| seen.connection == Connection::Connected);
-    let by_version = report.map(|report| Version::of(&report.version) < Version::installed());
+    let is_older = report.map(|report| Version::of(&report.version) < Version::installed());
     Peer {
         name: seen.name.clone(),
         runs_repl_witness: config.repl_witness().is_some_and(|w| w.name == seen.name),
-        is_older: by_version.or(level.map(|level| level < FEATURE_LEVEL)),
+        is_older,
     }
-}
-
-/// Returns when `repld` started, if its threads show that the kernel grants real-time priority.
-pub(super) fn real_time_since_ms(node: &Node, report: &Report) -> Option<u64> {
-    let repld = procfs::process::Process::new(repld_pid(node)?).ok()?;
-    let mut stats = repld.tasks().ok()?.flatten().flat_map(|task| task.stat());
-    report
-        .started_ms
-        .filter(|_| stats.any(|stat| stat.rt_priority > Some(0)))
 }
 
 /// Returns the part of a unit's name after the `@`, if the units read this config.

@@ -6,9 +6,8 @@ use replicator::wire::hello::FEATURE_LEVEL;
 
 /// From this level on, devices have write leases, and a Primary can restart in place.
 const RESTART_LEVEL: u16 = 2;
-/// An older holder can give an I/O error when `repld` restarts, on Linux 6.14 and later.
-const SAFE_HOLDER: Version = Version([0, 3, 0]);
-const RESTARTS_IN_PLACE: Version = Version([0, 2, 0]);
+/// The oldest version that hands its state over to the installed one.
+const RESTARTS_IN_PLACE: Version = Version([0, 7, 0]);
 const INSTALLED: &str = env!("CARGO_PKG_VERSION");
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,8 +38,6 @@ pub(super) enum Manager {
 pub(super) enum Program {
     Repld,
     Supervisor,
-    /// The `auto-failover` of 0.1.0, which only systemd can restart.
-    FirstSupervisor,
     Holder,
     Page,
     Reset,
@@ -76,8 +73,6 @@ pub(super) struct Facts {
     pub(super) has_fragile_device: bool,
     /// The devices without a write lease.
     pub(super) unleased: Vec<String>,
-    /// The devices that show an undo point through an old program.
-    pub(super) old_points: Vec<String>,
     /// `None` before the first promotion, and during a move from DRBD.
     pub(super) level: Option<u16>,
     pub(super) peers: Vec<Peer>,
@@ -96,15 +91,6 @@ pub(super) fn steps(facts: &Facts) -> Vec<Problem> {
     // The Primary comes last.
     let at = if facts.is_primary { steps.len() } else { 0 };
     steps.splice(at..at, own);
-    steps.extend(facts.old_points.iter().map(|device| {
-        update_step::run(
-            format!(
-                "the old version serves the point on {device}, whose reads can fail at a higher \
-                 feature level; unmount it first"
-            ),
-            format!("{} detach {device}", facts.replctl),
-        )
-    }));
     steps.extend(level(facts, steps.is_empty()));
     steps.extend(side_units(facts));
     if facts.level >= Some(RESTART_LEVEL) {
@@ -128,7 +114,7 @@ fn other_node(peer: &Peer) -> Problem {
 }
 
 fn own_programs(facts: &Facts) -> Option<Problem> {
-    let (replctl, instance) = (&facts.replctl, &facts.instance);
+    let replctl = &facts.replctl;
     let is_older = facts.version < Version::installed();
     if let Some(file) = facts.unchanged_file.as_ref().filter(|_| is_older) {
         let seen = format!("repld runs from {file}, which is an older version");
@@ -136,11 +122,6 @@ fn own_programs(facts: &Facts) -> Option<Problem> {
         return Some(update_step::new(seen).fix(remedy));
     } else if is_older || facts.has_old(Program::Repld) {
         return Some(daemon(facts));
-    } else if facts.has_old(Program::FirstSupervisor) {
-        return Some(update_step::run(
-            "auto-failover is not the installed version, and its restart moves a service that runs here",
-            format!("systemctl restart replicator-failover@{instance}"),
-        ));
     }
     let parts = [
         (Program::Holder, "the holder of a device", "attach"),
@@ -165,14 +146,10 @@ fn daemon(facts: &Facts) -> Problem {
         text += "; update the other nodes first";
     }
     // A newer version may hand over state that the installed one cannot read.
-    let is_in_place = (RESTARTS_IN_PLACE..=Version::installed()).contains(&facts.version)
-        && !facts.has_old(Program::FirstSupervisor);
+    let is_in_place = (RESTARTS_IN_PLACE..=Version::installed()).contains(&facts.version);
     let is_low = facts.level.is_some_and(|level| level < RESTART_LEVEL);
     let must_move = facts.is_primary && (!is_in_place || is_low || facts.has_fragile_device);
     let mut restart = format!("{replctl} restart");
-    if facts.has_old(Program::Holder) && facts.version < SAFE_HOLDER {
-        restart = format!("{restart} --only attach && {restart}");
-    }
     if must_move {
         text += "; the service has to leave this host, which can end its calls";
     }
@@ -295,45 +272,48 @@ mod tests {
         let cold = "systemctl stop replicator-failover@x && systemctl restart repld@x && systemctl start replicator-failover@x";
         let standby = "crm_standby -v on && crm_resource --wait && systemctl restart repld@x && crm_standby -v off";
         let cases: &[(&str, Change, &str)] = &[
-            (INSTALLED, |f| f.old = vec![Program::Repld], "r restart"),
-            ("0.3.0", |f| f.old = vec![Program::Holder], "r restart"),
+            ("0.7.0", |_| (), "r restart"),
+            ("0.7.0", |f| f.old.push(Program::Holder), "r restart"),
             (
-                "0.2.0",
-                |f| f.old = vec![Program::Holder],
-                "r restart --only attach && r restart",
-            ),
-            (
-                "0.4.0",
+                "0.7.0",
                 |f| f.has_fragile_device = true,
                 "r move b && r restart",
             ),
             (
-                "0.4.0",
+                "0.7.0",
                 |f| (f.has_fragile_device, f.counts_calls) = (true, true),
                 "r move --when-idle b && r restart",
             ),
-            ("0.4.0", |f| f.level = Some(1), "r move b && r restart, -"),
-            ("0.4.0", |f| f.unchanged_file = Some("/r".into()), "-"),
-            ("0.4.0", |f| f.peers.truncate(1), "r restart"),
+            ("0.7.0", |f| f.level = Some(1), "r move b && r restart, -"),
+            ("0.7.0", |f| f.peers.truncate(1), "r restart"),
             (
-                "0.4.0",
+                "0.7.0",
                 |f| (f.is_primary, _) = (false, f.peers.pop()),
                 "r restart --force",
             ),
-            ("0.4.0", |f| f.old = vec![Program::FirstSupervisor], cold),
-            ("99.0.0", |f| f.old = vec![Program::Repld], cold),
-            ("0.1.0", |_| (), cold),
-            ("0.1.0", |f| f.successor = None, "-"),
-            ("0.1.0", |f| f.manager = Manager::Pacemaker, standby),
-            ("0.1.0", |f| f.manager = Manager::None, "-"),
             (
-                "0.1.0",
+                "0.7.0",
+                |f| f.peers[0].is_older = Some(true),
+                "-, r restart",
+            ),
+            ("0.6.0", |f| f.unchanged_file = Some("/r".into()), "-"),
+            ("0.6.0", |_| (), cold),
+            ("99.0.0", |_| (), cold),
+            ("99.0.0", |f| f.successor = None, "-"),
+            ("99.0.0", |f| f.manager = Manager::Pacemaker, standby),
+            ("99.0.0", |f| f.manager = Manager::None, "-"),
+            (
+                "99.0.0",
                 |f| (f.manager, f.is_primary) = (Manager::None, false),
                 "systemctl restart repld@x",
             ),
         ];
         for (version, change, expected) in cases {
-            assert_eq!(commands(version, change), *expected, "{version}");
+            let found = commands(version, |facts| {
+                facts.old = vec![Program::Repld];
+                change(facts);
+            });
+            assert_eq!(found, *expected, "{version}");
         }
     }
 
@@ -342,10 +322,6 @@ mod tests {
         for (program, expected) in [
             (Program::Holder, "r restart --only attach"),
             (Program::Supervisor, "r restart --only auto-failover"),
-            (
-                Program::FirstSupervisor,
-                "systemctl restart replicator-failover@x",
-            ),
             (Program::Page, "systemctl try-restart replicator-web@x"),
         ] {
             assert_eq!(commands(INSTALLED, |f| f.old = vec![program]), expected);
@@ -365,13 +341,5 @@ mod tests {
         assert_eq!(at_level_1(|f| f.is_primary = false), "-");
         assert_eq!(at_level_1(|f| f.peers[1].is_older = None), "-");
         assert_eq!(at_level_1(|f| f.peers[1].is_older = Some(true)), "-, -");
-        assert_eq!(
-            at_level_1(|f| f.old_points = vec!["/p".into()]),
-            "r detach /p, -"
-        );
-        assert_eq!(
-            commands("0.4.0", |f| f.peers[0].is_older = Some(true)),
-            "-, r restart"
-        );
     }
 }

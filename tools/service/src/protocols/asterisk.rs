@@ -5,7 +5,6 @@ pub(super) mod offer;
 mod sections;
 mod side_settings;
 pub mod transports;
-pub(super) mod update;
 
 use std::path::{Path, PathBuf};
 

@@ -9,10 +9,10 @@ pub mod loaded;
 mod offer;
 mod repair;
 pub mod returns;
+pub mod risks;
 mod row;
 pub mod settings;
 pub mod store;
-pub(super) mod update;
 mod xml;
 
 use repl_cluster::config::service::ServiceConfig;

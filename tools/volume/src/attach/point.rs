@@ -143,12 +143,6 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Returns the device whose point of `node` has its server in the directory `home`.
-pub fn served_from(node: &Node, home: &Path) -> Option<std::path::PathBuf> {
-    let state = State::all().find(|state| Home::of(state.device()).socket().starts_with(home))?;
-    (Shown::of(&state)?.data_dir == node.data_dir).then(|| state.device().to_owned())
-}
-
 /// Returns whether the text of fstab(5) mounts the device.
 fn is_listed(fstab: &str, device: &Path) -> bool {
     let mut sources = fstab
