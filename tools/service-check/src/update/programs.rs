@@ -11,6 +11,7 @@ use repl_cluster::config::{Config, Node};
 use repl_cluster::host::shell::quoted;
 use repl_cluster::tls::identity::replctl;
 use repl_failover as failover;
+use repl_service::update_step::refused_peers;
 use repl_volume::attach;
 
 use super::restarts::{Facts, Manager, Peer, Program, Version};
@@ -46,6 +47,9 @@ pub(super) fn observe(config: &Config, node: &Node, report: &Report, replies: &[
         (peer.connection, peer.disk_state) == (Connection::Connected, DiskState::UpToDate)
             && is_data_node(config, &peer.name)
     };
+    // Another node may be connected to a peer that this one does not reach.
+    let reports = replies.iter().flatten().chain([report]);
+    let refused = reports.flat_map(|report| refused_peers(report));
     Facts {
         replctl: replctl(config),
         instance: instance(config).unwrap_or_else(|| config.resource.clone()),
@@ -81,6 +85,10 @@ pub(super) fn observe(config: &Config, node: &Node, report: &Report, replies: &[
             .peers
             .iter()
             .map(|seen| peer(config, seen, replies))
+            .collect(),
+        refused: refused
+            .filter(|name| *name != node.name)
+            .map(str::to_owned)
             .collect(),
     }
 }

@@ -1,5 +1,7 @@
 //! Decides how the running programs become the installed ones, and when to raise the feature level.
 
+use std::collections::BTreeSet;
+
 use repl_cluster::admin::problem::Problem;
 use repl_service::update_step;
 use replicator::wire::hello::FEATURE_LEVEL;
@@ -76,6 +78,8 @@ pub(super) struct Facts {
     /// `None` before the first promotion, and during a move from DRBD.
     pub(super) level: Option<u16>,
     pub(super) peers: Vec<Peer>,
+    /// The other nodes that the installed `repld` would refuse.
+    pub(super) refused: BTreeSet<String>,
 }
 
 impl Facts {
@@ -85,6 +89,15 @@ impl Facts {
 }
 
 pub(super) fn steps(facts: &Facts) -> Vec<Problem> {
+    // Any restart would cut these nodes off, so no other step is offered yet.
+    if !facts.refused.is_empty() {
+        return Vec::from_iter(
+            facts
+                .refused
+                .iter()
+                .map(|name| update_step::update_first(name)),
+        );
+    }
     let own = own_programs(facts);
     let older = facts.peers.iter().filter(|p| p.is_older == Some(true));
     let mut steps = Vec::from_iter(older.map(other_node));
@@ -315,6 +328,21 @@ mod tests {
             });
             assert_eq!(found, *expected, "{version}");
         }
+    }
+
+    #[test]
+    fn a_node_that_would_be_refused_is_the_only_step() {
+        let facts = Facts {
+            old: vec![Program::Repld, Program::Page],
+            level: Some(7),
+            refused: ["w".to_owned()].into(),
+            ..Facts::default()
+        };
+        let [step] = &steps(&facts)[..] else {
+            panic!("not one step")
+        };
+        assert_eq!(step.commands().count(), 0);
+        repl_testing::assert_contains(&step.to_string(), &["w runs", "update w to 0.7.0 first"]);
     }
 
     #[test]

@@ -11,6 +11,7 @@ use repl_cluster::admin::{ExitCode, Report, Role, Status, Stopping};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::node::{pacemaker, running};
 use repl_failover as failover;
+use repl_service::update_step::{refused_peers, update_first};
 use repl_volume::attach;
 
 use super::peers::{self, keeps_majority};
@@ -21,6 +22,16 @@ use super::{POLL, no_keeper, refusal};
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the Primary may take to count a node again that has just been restarted.
 const REJOIN_LAG: Duration = Duration::from_secs(2);
+
+/// Refuses if the installed `repld` would not accept a peer. `--force` does not skip this, because
+/// the peer would stay cut off after the restart.
+pub(super) fn check_versions(status: &Status) -> Result<(), Failure> {
+    let steps = Vec::from_iter(refused_peers(status).map(|name| update_first(name).to_string()));
+    match steps.is_empty() {
+        true => Ok(()),
+        false => Err(refusal(ExitCode::Failed, &steps.join(". "))),
+    }
+}
 
 pub(super) fn run(config: &Config, node: &Node, status: &Report) -> Result<(), Failure> {
     let running = running::find(&config.file, &node.name).map(|daemon| daemon.config);
@@ -191,6 +202,30 @@ mod tests {
     use repl_cluster::admin::{Connection, Membership};
 
     use super::*;
+
+    #[test]
+    fn a_witness_below_level_8_refuses_even_a_forced_restart() {
+        let site = repl_testing::Site::new("abw");
+        let repld = site.mock_repld();
+        repld.change(|report| {
+            let peer = &mut report.status.peers[1];
+            (peer.name, peer.role) = ("pbx-w".into(), Role::Witness);
+            (peer.connection, peer.feature_level) = (Connection::Connected, Some(7));
+        });
+        for force in [false, true] {
+            let args = super::super::RestartArgs {
+                reservation: 5,
+                only: None,
+                force,
+            };
+            let refusal = super::super::run(&site.config, site.node(), &args).unwrap_err();
+            let words = ["nothing was restarted", "update pbx-w to 0.7.0 first"];
+            repl_testing::assert_contains(&refusal.line(), &words);
+            assert_eq!(repld.take_commands(), []);
+        }
+        repld.change(|report| report.status.peers[1].feature_level = Some(8));
+        check_versions(&report_of(site.node()).unwrap()).unwrap();
+    }
 
     #[test]
     fn a_voter_may_restart_only_if_the_others_are_a_majority() {

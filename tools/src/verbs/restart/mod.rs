@@ -54,8 +54,11 @@ pub(crate) fn run(config: &Config, node: &Node, args: &RestartArgs) -> Result<()
     let wanted = |program| args.only.is_none_or(|only| only == program);
     let before = wanted(Program::Repld).then(|| report_of(node));
     let before = before.transpose()?;
-    if let Some(status) = before.as_ref().filter(|_| !args.force) {
-        checks::run(config, node, status)?;
+    if let Some(status) = &before {
+        checks::check_versions(status)?;
+        if !args.force {
+            checks::run(config, node, status)?;
+        }
     }
     if wanted(Program::Attach) && !args.force {
         checks::check_holders(node)?;
