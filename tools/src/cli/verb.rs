@@ -237,8 +237,8 @@ pub(super) enum Verb {
     /// a majority first reserves the role for this node. If repld is not back before the
     /// reservation ends, the service stops and fails over as usual.
     ///
-    /// The command is refused, and changes nothing, if a client could not reconnect or the new
-    /// programs reject the config. On the Primary it needs feature level 2: see replctl upgrade.
+    /// The command is refused, and changes nothing, if a client could not reconnect, the new
+    /// programs reject the config, or another node is too old for them.
     Restart(RestartArgs),
     /// Enable new features after an update; cannot be undone
     ///
@@ -528,9 +528,9 @@ pub(super) enum Verb {
     /// volume is already attached there. /dev/nbdN uses the kernel's NBD client. Any other DEVICE
     /// becomes a link to a loop device on top of nbdfuse.
     ///
-    /// Without a quorum, I/O on the device waits indefinitely. From feature level 2 on, the command
-    /// takes the volume's write lease, and is refused while the volume has another writer.
-    /// /dev/nbdN then also reconnects after a restart of repld.
+    /// Without a quorum, I/O on the device waits indefinitely. The command takes the volume's write
+    /// lease, and is refused while the volume has another writer. /dev/nbdN reconnects after a
+    /// restart of repld.
     ///
     /// An attached volume is read-only for other clients, so detach before you restore a backup. A
     /// second device for the same volume on this host is refused.

@@ -365,8 +365,7 @@ pub(super) const POLICY: Section = Section {
             name: "continue_alone",
             about: "A Primary that is the only member keeps serving while the witness is away. \
                     The witness then cannot stop it for `promote --force`, which asks you to \
-                    confirm that it is off. It needs feature level 6, and the key on all data \
-                    nodes.",
+                    confirm that it is off. It needs the key on all data nodes.",
             values: BOOLEAN,
             unset: Unset::Literal("false"),
         },
