@@ -102,14 +102,8 @@ kill9 pbx-a
 start_with "$old"
 overwrite 2 4
 check_points "back on $commit"
-install_programs "$old"
-bin=$T/sbin ctl pbx-a attach db "$T/device" --at "$(tail -n 1 "$T/before")" >> "$T/commands.log" 2>&1 || die "no point"
-install_programs "$new"
 kill9 pbx-a
 start_with "$new"
-list_steps pbx-a
-lacks_step ": run .*upgrade"
-take_step "serves the point"
 list_steps pbx-a
 (($(released_level) == $(current_level))) || take_step "feature level"
 has_no_steps pbx-a

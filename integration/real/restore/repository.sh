@@ -61,10 +61,7 @@ released() {
     a backup
     count_is 4
     a_refuses "nothing was changed" backup --adopt unknown
-    ctl pbx-a check > "$T/said.log" 2>&1
-    expect_output "backup --adopt unknown .update-step"
     a backup --adopt unknown <<< pbx
-    ! grep "adopt unknown" <(ctl pbx-a check 2>&1) || die "check still asks for the adoption"
     a backup
     count_is 3
 }

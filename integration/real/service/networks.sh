@@ -51,7 +51,7 @@ stays_on() {
 answers_trunk() { [ "$(echo hello | outside chroot "$debian" socat - UDP4:198.51.100.10:5060 2> /dev/null)" = hello ]; }
 
 protect="replctl protect --address 192.0.2.10/24 --address 198.51.100.10/24 --address 198.18.0.10/24 --unit phones --directory /var/lib/phones"
-wait_for 30 "the nodes agree on a feature level" on pbx-a "$protect --dry-run 2>&1 | grep ^other_gateways > /dev/null"
+wait_for 30 "protect has a plan" on pbx-a "$protect --dry-run 2>&1 | grep ^other_gateways > /dev/null"
 for option in "" "--gateway 192.0.2.1" "--gateway 198.51.100.1"; do
     plan_has "$option" "gateway = 192.0.2.1 other_gateways = [198.51.100.1]"
 done

@@ -53,6 +53,7 @@ fn data_directories_of_released_versions_open_without_loss() {
         let level =
             crate::write_leases::await_report(&mut scene, 1, "a status", |_| true).feature_level;
         assert_eq!(level, Some(replicator::wire::hello::FEATURE_LEVEL));
+        // These resources have no undo file.
         crate::rewind::expect(&scene, 1, "mark old", 1, "no node has an undo file");
         opened += 1;
     }
