@@ -23,7 +23,6 @@ keeps_call() {
     say "$1: the call is kept; longest silence $silence s"
 }
 runs_no_old_program() { on "$1" "! grep '/repl.* (deleted)' <(ls -l /proc/[0-9]*/exe 2> /dev/null)" >> "$T/commands.log"; }
-is_before_0_4() { [[ $commit == @(1c358ee0|31148070) ]]; }
 
 # The old and the new host judge the cluster, and give each other a changed config.
 adjust_each_other() {
@@ -44,16 +43,10 @@ follow_check() {
     settle_site
     take_step "running repld"
     settle_site
-    is_before_0_4 || adjust_each_other
+    adjust_each_other
     install_product pbx-a
     list_steps pbx-a
     lacks_step "runs an older version"
-    [ "$commit" != 1c358ee0 ] || has_step "restart --only attach && replctl restart"
-    if is_before_0_4; then
-        grep -q "files carry" "$T/check.log" || die "check names no file to carry"
-        has_step 'spare_addresses = ."192.0.2.11:7789"'
-        take_step "endpoint for the probe"
-    fi
     take_step "running repld"
 }
 
@@ -64,12 +57,9 @@ make_site update-in-call pbx-a pbx-b pbx-w
 give_own_kernel pbx-a
 each_host give_cloud_disk
 bin=$released/ci tools=$released/source/tools without_limits start_site
-# The upgrade step of 0.3.0. Until it is done, a stall of under a second can move the service.
-lease=$(grep -o -m 1 'add `lease_ms = [0-9]*`' "$root/CHANGELOG.md" | cut -d '`' -f 2)
-[ -n "$lease" ] || die "the changelog has no upgrade step for the lease"
-for n in pbx-b pbx-a; do run $n "grep lease_ms /etc/replicator/pbx.toml || { printf '\n[policy]\n$lease\n' >> /etc/replicator/pbx.toml && replctl adjust; }"; done
 settle_site
-is_before_0_4 || { age_cluster "$active" /srv/pbx; settle_site; }
+age_cluster "$active" /srv/pbx
+settle_site
 run pbx-b "replctl move pbx-a"
 settle_site
 run pbx-a "grep '^/dev/nbd.* $mariadb_data ' /proc/mounts"
@@ -78,22 +68,11 @@ say "$commit holds a call"
 mark=$(call_mark)
 keeps_call update follow_check
 for n in pbx-a pbx-b pbx-w; do wait_for 5 "$n runs only the new programs" runs_no_old_program $n; done
-! is_before_0_4 || run pbx-a "grep 'need feature level 7' <(replctl files carry --yes 2>&1)"
 list_steps pbx-a
 if (($(released_level) == $(current_level))); then lacks_step "feature level"; else keeps_call feature-level take_step "feature level"; fi
-! is_before_0_4 || run pbx-a "replctl protect --yes && ! grep carry /etc/replicator/pbx.toml && grep /etc/odbc.ini <(replctl files carry --dry-run)"
 run pbx-a "asterisk -rx 'pjsip show endpoints' | grep replicator-probe"
 # The units were started by the old version, and the new one must be able to silence them.
 keeps_call switch switch_off 6
-# The guest's kernel has refused real-time priority beside the old units. This step ends the call.
-if is_before_0_4; then
-    # The step appears once repld has asked for the priority again, after the old guard has ended.
-    names_priority() { list_steps pbx-a && grep -q "real-time priority" "$T/steps"; }
-    wait_for 10 "check names Asterisk's priority" names_priority
-    take_step "real-time priority"
-    wait_for 10 "Asterisk has its priority" on pbx-a "ps -o cls= -C asterisk | grep RR > /dev/null"
-    wait_for 30 "the cluster is ok" site_is_ok
-fi
 for n in pbx-a pbx-b; do has_no_steps $n; done
 
 run pbx-a "replctl move pbx-b"

@@ -125,8 +125,7 @@ single_path() {
     done
 }
 
-# A released node must cause no alert, and must not keep the connection from returning. That also holds
-# for 0.4.0, which has no bursts.
+# A released node must cause no alert, and must not keep the connection from returning.
 beside_released() {
     local old
     build_released
@@ -140,10 +139,6 @@ beside_released() {
         mend_cable pbx-b replication
         wait_for 30 "the first path is in use again" uses 10.0.0.2
         wait_for 30 "all is well" is_well
-        if [ "$commit" = 1ebca25f ]; then
-            wait_for 10 "a burst is refused" grep -q Unsupported "$T"/pbx-?.log
-            [ "$(count_rounds)" -le "$(grep -c 'connected to' "$T/pbx-a.log")" ] || die "refused bursts are repeated"
-        fi
         ! grep bad-path "$T"/pbx-?.log || die "a sound path was reported"
         finish
         say "$old of $commit works beside a new node"

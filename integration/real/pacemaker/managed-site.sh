@@ -117,12 +117,9 @@ start_corosync() {
     run pbx-b "crm_attribute -n load-threshold -v 5000% && crm_attribute -n node-action-limit -v 16"
 }
 
-has_old_guide() { [ "$commit" = d1305a0f ]; }
-
 create_disk() {
     local n command
     command=$(block sh init | adapted)
-    ! has_old_guide || command=${command//,192.0.2.1?/}
     expect pbx-a 0 "$command"
     command=$(init_for_others < "$T/said.log")
     for n in "${hosts[@]:1}"; do run "$n" "$command"; done
@@ -140,20 +137,8 @@ create_disk() {
     typed pbx-a last
 }
 
-# Takes the steps of the guide of 0.5.0 that today's guide no longer has, and writes its pbx.crm.
-follow_released_guide() {
-    local page=$released/source/docs/guides/pacemaker.md n
-    block ini | sed -n '1,/^ExecStopPost=/p' | adapted > "$T/override.conf"
-    for n in "${hosts[@]}"; do put "$n" /etc/systemd/system/repld@pbx.service.d "$T/override.conf"; done
-    each "sed -i -E 's/^address *= \"10.0.0.(.).*/&\nspare_addresses = [\"192.0.2.1\1:7789\"]/' /etc/replicator/pbx.toml &&
-        replctl adjust && systemctl enable --now replicator-reset@pbx"
-    block crm | sed '/^primitive db/,+2d; s/ files db / files /' | adapted > "$T/pbx.crm"
-}
-
 configure() {
-    if has_old_guide; then
-        follow_released_guide
-    elif [ "$layout" = kernel ]; then
+    if [ "$layout" = kernel ]; then
         on pbx-a "$(block sh crm | adapted | head -n 1) && cat pbx.crm" > "$T/pbx.crm" 2> "$T/said.log" || die "replctl pacemaker"
     else
         typed pbx-a "$cluster_shell"

@@ -1,6 +1,10 @@
 # shellcheck shell=bash disable=SC2154
 # Builds the programs of a released commit into $released/ci. RELEASED names the commit; the default
 # is the last release, 0.7.0. Source this file after lib.sh. Several scripts may use it at once.
+#
+# No test runs an older version, but pack.sh can pack its files:
+#   0.6.0 530c67b7    0.4.0 1ebca25f    0.2.0 86447a2d              0.1.0, final build cc2b0b35
+#   0.5.0 d1305a0f    0.3.0 31148070    0.3.0, preview 1c358ee0     0.1.0, early build c70ab7ed
 
 commit=${RELEASED:-0d4d2a5f}
 root=$here/../..

@@ -97,7 +97,6 @@ fi
 start_with "$new"
 overwrite 2 4
 check_points "after the update"
-(($(released_level) >= 8)) || ! shares_data || die "the format has changed before replctl upgrade"
 kill9 pbx-a
 start_with "$old"
 overwrite 2 4

@@ -9,13 +9,8 @@
 # 3. `replctl upgrade` permanently excludes the released version.
 # 4. The upgraded cluster gets undo, and is backed up, resized, rewound and given a new node.
 #
-# The old nodes run the last release. RELEASED=c70ab7e is the early 0.1.0 build, which has no encryption.
-# RELEASED=cc2b0b3 is the final one. It has feature level 1, so the resource has no write leases and
-# no restart in place until `replctl upgrade` shuts it out.
-# RELEASED=86447a2d is 0.2.0, which has both, at level 3.
-# RELEASED=31148070 is 0.3.0, at level 6. RELEASED=1ebca25f is 0.4.0, at level 7.
-# RELEASED=d1305a0f is 0.5.0, and RELEASED=530c67b7 is 0.6.0. Both are at level 8, like 0.7.0.
-# A release with the current level needs no upgrade, and is never excluded.
+# The old nodes run the last release. If that has the current feature level, it needs no upgrade, and
+# is never excluded.
 . "$(dirname "$0")/../lib.sh"
 /usr/bin/python3 -c 'import nbd' 2> /dev/null || skip "no python3-libnbd"
 need nbdcopy
@@ -24,10 +19,8 @@ scratch
 . "$here/release/released-build.sh"
 . "$here/release/update-steps.sh"
 build_released
-is_early_build() { [ "$commit" = c70ab7e ]; }
-is_early_build || ENCRYPTED=1
-level_now=$(current_level) old_level=1
-is_early_build || old_level=$(released_level)
+ENCRYPTED=1
+level_now=$(current_level) old_level=$(released_level)
 
 # by VERSION COMMAND...: runs the command with the programs of that version, "old" or "new"
 by() {
@@ -113,7 +106,7 @@ follows() {
         for tools in old new; do
             by $tools ctl "$n" status > "$T/said" 2>&1 || die "status of $n by the $tools replctl: $(cat "$T/said")"
             by $tools ctl "$n" check > "$T/said" 2>&1 || die "check of $n by the $tools replctl: $(cat "$T/said")"
-            is_early_build || wait_for 30 "status --all on $n by the $tools replctl is ok" by $tools all_ok "$n"
+            wait_for 30 "status --all on $n by the $tools replctl is ok" by $tools all_ok "$n"
         done
     done
     for tools in old new; do
@@ -123,7 +116,6 @@ follows() {
     done
 }
 
-level() { ctl "$primary" status --json | /usr/bin/python3 -c 'import json, sys; print(json.load(sys.stdin)["feature_level"])'; }
 # ask REQUEST: prints the Primary's answer to one line on its admin socket
 ask() {
     /usr/bin/python3 -c '
@@ -140,18 +132,10 @@ has_restarted() { ask '{"verb":"await-restart"}' 2> /dev/null | grep -q '"is_pri
 refuses_upgrade() {
     local n
     ((old_level < level_now)) || return 0
-    # The final 0.1.0 build allows one step, to its own level.
-    if ! is_early_build && [ "$(level)" = 0 ]; then
-        ctl "$primary" upgrade 2> "$T/said" || die "no upgrade to the level that all nodes have"
-        grep -q "feature level 1 of .* $1" "$T/said" || die "upgrade does not say that it is incomplete: $(cat "$T/said")"
-    fi
     ctl "$primary" upgrade 2> "$T/said" && die "the resource was upgraded, with released nodes"
     for n in "$@"; do grep -qw "$n" "$T/said" || die "upgrade does not say that $n is in the way: $(cat "$T/said")"; done
-    [ "$old_level" = 1 ] || return 0
-    take_lease | grep -q no-leases || die "a write lease was granted, with released nodes"
-    ask '{"verb":"restart","reservation_ms":120000,"force":true}' | grep -q "replctl upgrade" || die "the Primary restarts, with released nodes"
 }
-# with_undo COMMAND...: runs the command with a config that has [undo], which old versions refuse
+# with_undo COMMAND...: runs the command with a config that has [undo]
 with_undo() {
     local config=$T/undo.toml
     { cat "$T/pbx.toml"; printf '\n[undo]\nsize = "64MiB"\n'; } > "$config"
@@ -159,7 +143,6 @@ with_undo() {
     "$@"
 }
 saves() { ctl "$1" status --json | grep -q '"state": "saving"'; }
-too_old() { ctl "$primary" status --json | grep -q "$1.* runs an older version"; }
 
 systemctl() { [ "$*" = "restart repld@pbx" ] && install new "$checked"; }
 
@@ -181,7 +164,7 @@ list_steps pbx-b
 names_older "pbx-a runs an older version"
 lacks_step 'running repld\|pbx-c\|: run '
 refuses_upgrade pbx-a
-is_early_build || wait_for 30 "old and new nodes encrypt" encrypts pbx-b
+wait_for 30 "old and new nodes encrypt" encrypts pbx-b
 with_undo install new pbx-a
 wait_for 30 "pbx-a has undo points" saves pbx-a
 say "all hosts were upgraded, one after the other, and $(written) blocks written"
@@ -192,7 +175,7 @@ refuses_upgrade pbx-a pbx-c
 # Versions up to 0.7.0 cannot tell their free space.
 ctl pbx-b return pbx-c 2> "$T/said"
 grep -q "free space of pbx-c was not looked at" "$T/said" || die "the room of a released node passes unseen: $(cat "$T/said")"
-is_early_build || ctl pbx-b status --all | tr -s ' \n' ' ' | grep -q "free space and stores[a-z, ]* of pbx-c are not compared" ||
+ctl pbx-b status --all | tr -s ' \n' ' ' | grep -q "free space and stores[a-z, ]* of pbx-c are not compared" ||
     die "the verdict passes the room of a released node unseen"
 say "released nodes follow a new Primary"
 fail_over pbx-a
@@ -205,8 +188,6 @@ say "new nodes follow a released Primary"
 fail_over pbx-b
 with_undo by new start pbx-a
 has_everything pbx-a
-# A version that knows undo has withdrawn the points itself.
-((old_level > 4)) || wait_for 30 "undo starts afresh after the old version" grep -q "undo starts afresh" "$T/pbx-a.log"
 wait_for 30 "pbx-a has undo points again" saves pbx-a
 say "a new node has taken over from it"
 
@@ -219,10 +200,7 @@ goes_on "pbx-b has restarted in place"
 by old ctl pbx-b status > "$T/said" 2>&1 || die "status of an upgraded node by the old replctl: $(cat "$T/said")"
 kill9 pbx-c
 by old start pbx-c
-if is_early_build; then
-    wait_for 30 "pbx-b says that pbx-c is too old" too_old pbx-c
-    kill9 pbx-c
-elif ((old_level == level_now)); then
+if ((old_level == level_now)); then
     has_everything pbx-c
     kill9 pbx-c
 else

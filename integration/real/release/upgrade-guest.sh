@@ -7,7 +7,7 @@ start_hosts
 for n in "${hosts[@]}"; do
     page $n 1
     run $n "sed -f $share/resize -e 's/\"data\"/\"db\"/' $share/block-2 > /etc/replicator/pbx.toml"
-    # The early 0.1.0 build has no encryption. released.sh tests the upgrade with encryption.
+    # released.sh tests the upgrade with encryption.
     run $n "printf '\n[tls]\ninsecure = true\n' >> /etc/replicator/pbx.toml"
     page $n 3
 done

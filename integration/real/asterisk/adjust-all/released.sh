@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2154,SC2034
 # A host with a released version and one with this version decide alike in both directions, also while
-# only its replctl is updated. With RELEASED=530c67b7, its adjust prints and reads only text.
+# only its replctl is updated.
 spoils_site
 . "$here/release/released-build.sh"
 build_released
