@@ -1,7 +1,7 @@
 //! The argument of `--at` and `--to`: selects a point by a time, a mark or a record, and prints
 //! times in a form that selects the same point again.
 
-mod spelling;
+mod printed;
 
 use std::fmt;
 use std::str::FromStr;
@@ -22,6 +22,9 @@ const SKEW_MS: u64 = 60_000;
 
 /// A refusal lists at most this many choices, the newest ones.
 const CHOICES_MAX: usize = 10;
+
+/// Examples of a time, for a refusal.
+pub const TIME_FORMS: &str = "10:15, '2026-03-01 10:15:30' or '10m ago'";
 
 /// The user's words for a point. Any text can be a mark's name, so its meaning depends on the
 /// catalogue.
@@ -149,8 +152,8 @@ impl When {
                     "{self} has curly quotes, which the shell does not remove: type straight ones"
                 )),
                 None => NoPoint::Missing(format!(
-                    "{self} is not a time, and this node has no such mark or record. Times look \
-                     like 10:15, '2026-03-01 10:15:30' or '10m ago'; replctl points lists the marks"
+                    "{self} is not a time in a known form, and this node has no such mark or record. \
+                     Times look like {TIME_FORMS}; replctl points lists the marks"
                 )),
             }),
             1 => Ok(found.remove(0)),
@@ -177,10 +180,9 @@ impl When {
         if let Some(time) = self.plain_time(&self.0, clock)? {
             return Ok(Some(time));
         }
-        match spelling::translate(&self.0, clock) {
-            Some(Ok(plain)) => self.plain_time(&plain, clock),
-            Some(Err(problem)) => Err(NoPoint::Unclear(format!("{self} {problem}"))),
-            None => Ok(None),
+        match printed::translate(&self.0, clock) {
+            Ok(plain) => self.plain_time(&plain, clock),
+            Err(problem) => Err(NoPoint::Unclear(format!("{self} {problem}"))),
         }
     }
 

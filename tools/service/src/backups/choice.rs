@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use repl_base::Failure;
-use repl_base::ui::when::{Clock, When};
+use repl_base::ui::when::{Clock, TIME_FORMS, When};
 use replicator::meta::bookmark::UnixMs;
 
 use super::snapshot::{Origin, Snapshot};
@@ -181,7 +181,7 @@ fn limit(at: &str) -> Result<Option<UnixMs>, Refusal> {
     match when.time(&Clock::system()).map_err(Failure::from)? {
         _ if when.is_latest() => Ok(None),
         None => Err(not_found(&format!(
-            "{at:?} is neither a time nor the id of a backup"
+            "{at:?} is neither a time in a known form, such as {TIME_FORMS}, nor the id of a backup"
         ))),
         time => Ok(time),
     }

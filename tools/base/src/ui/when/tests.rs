@@ -74,7 +74,6 @@ fn each_notation_names_its_instant() {
         "10:15 11:15",
         "3 10:15",
         "1.5",
-        "03/01/26 10:15",
         "1ä2ä3",
         "@",
         "2026-02-30 10:15",
@@ -221,53 +220,41 @@ fn a_point_between_the_marks_of_a_rewind_is_described_as_such() {
 fn times_from_logs_and_commands_name_their_instant() {
     let same = [
         "Sat Jan  3 14:15:30 CET 2026",
+        "Sat Jan  3 13:15:30 UTC 2026",
+        "Sat Jan  3 10:15:30 -03 2026",
         "Sat Jan  3 02:15:30 PM CET 2026",
+        "Sat  3 Jan 14:15:30 CET 2026",
         "Sat 03 Jan 2026 02:15:30 PM CET",
         "Sat, 03 Jan 2026 13:15:30 GMT",
-        "Sat, 03 Jan 2026 14:15:30 +0100 (CET)",
+        "Sat, 03 Jan 2026 14:15:30 +0100",
         "Sat Jan 3 14:15:30 2026 +0100",
         "Sat 2026-01-03 14:15:30 CET",
         "Jan  3 14:15:30",
+        "jan 03 14:15:29.999123",
         "[Jan  3 14:15:30]",
         "[2026-01-03 14:15:30]",
+        "\"2026-01-03 14:15:30\",",
         "[03/Jan/2026:14:15:30 +0100]",
-        "[03-Jan-2026 13:15:30 UTC]",
-        "2026-01-03 14:15:29.999 CET",
-        "2026-01-03 14:15:29,999",
-        "2026-01-03T14:15:29,999123456+01:00",
-        "2026-01-03 13:15:30 +0000 UTC",
-        "2026-01-03 08:15:30 EST",
-        "2026-01-03 18:45:30 UTC+5:30",
         "2026/01/03 14:15:30",
-        "3.1.2026, 14:15:30",
-        "3.1. 14:15:30",
-        "260103 14:15:30",
-        "20260103T131530Z",
-        "20260103-141530",
-        "20260103141530",
-        "2026-01-03_14-15-30",
-        "Saturday, January 3rd, 2026 at 2:15:30\u{202f}PM",
-        "Saturday 14:15:30",
+        "2026-01-03 14:15:29.999 CET",
+        "2026-01-03 14:15:29.999123456 +0100",
+        "2026-01-03T14:15:30+0100",
+        "2026-01-03T14:15:29,999123456+01:00",
         "“2026-01-03 14:15:30”",
         "2026-01-03\t14:15:30\r",
         "@1767446130",
         "1767446130",
         "1767446129.999",
-        "1767446129999",
     ];
     let others = [
-        ("10:15pm", "2026-01-09T21:15Z"),
-        ("12:05 am", "2026-01-09T23:05Z"),
-        ("yesterday at 3 pm", "2026-01-09T14:00Z"),
-        ("noon yesterday", "2026-01-09T11:00Z"),
-        ("10h15", "2026-01-10T09:15Z"),
         ("Dec 31 23:00", "2025-12-31T22:00Z"),
-        ("12/31/2025 23:00", "2025-12-31T22:00Z"),
-        ("31/12/2025 23:00", "2025-12-31T22:00Z"),
+        ("Jan 03 14:15:30.000000", "2026-01-03T13:15:30.001Z"),
+        ("Sat Jan  3 12:05:00 AM CET 2026", "2026-01-02T23:05Z"),
+        ("10:15 CET", "2026-01-10T09:15Z"),
         ("2025-10-26 02:30 CEST", "2025-10-26T00:30Z"),
         ("2025-10-26 02:30 CET", "2025-10-26T01:30Z"),
-        ("an hour and 5 Minutes ago", "2026-01-10T09:55Z"),
-        ("now-5m", "2026-01-10T10:55Z"),
+        ("an hour ago", "2026-01-10T10:00Z"),
+        ("5 Minutes ago", "2026-01-10T10:55Z"),
     ];
     for (text, expected) in same
         .map(|text| (text, "2026-01-03T13:15:30Z"))
@@ -280,11 +267,17 @@ fn times_from_logs_and_commands_name_their_instant() {
 
 #[test]
 fn a_doubtful_spelling_is_refused_with_its_cause_and_a_mark_keeps_its_name() {
-    let points = catalogue(&["09:00", "10:00 20260110-0930", "11:00"]);
+    let points = catalogue(&["09:00", "10:00 Jan 10 09:30", "11:00"]);
     for (text, cause) in [
-        ("01/03/2026 10:15", "2026-01-03 or 2026-03-01"),
+        ("01/03/2026 10:15", "day or its month first"),
+        ("2025-07-01 10:15 CET", "write its offset"),
+        ("Feb 30 10:15", "not in the calendar"),
+        ("3pm", "known form"),
+        ("yesterday 3:15 pm", "known form"),
+        ("3.1.2026 14:15", "known form"),
+        ("20260110-0931", "known form"),
         ("10:15 IST", "write its offset"),
-        ("Mon Jan 3 10:15", "is a Saturday"),
+        ("Mon Jan 3 10:15:00 2026", "is a Saturday"),
         ("Jan 10 18:00", "in the future"),
         ("Oct 26 02:30", "occurred twice"),
         ("yesterday", "'yesterday 10:15'"),
@@ -293,8 +286,8 @@ fn a_doubtful_spelling_is_refused_with_its_cause_and_a_mark_keeps_its_name() {
         assert!(refusal.contains(cause), "{refusal}");
     }
     assert_eq!(
-        ["20260110-0930", "20260110-0931"].map(|text| choose(&points, text)),
+        ["Jan 10 09:30", "Jan 10 09:31"].map(|text| choose(&points, text)),
         [Ok(2), Ok(1)]
     );
-    assert!(!when("20260110-0930").has_meaning(&noon()));
+    assert!(!when("Jan 10 09:30").has_meaning(&noon()));
 }
