@@ -114,8 +114,8 @@ done
 put 644 usr/share/zsh/vendor-completions "$work"/pages/completions/zsh/_repl{d,ctl,-fence}
 put 644 usr/share/fish/vendor_completions.d "$work"/pages/completions/fish/repl{d,ctl,-fence}.fish
 
-# Prints the license texts of all linked libraries, each text once. A library that offers the MIT
-# license contributes only that one. Any other library contributes all its license files.
+# Prints the license texts of all linked libraries, each text once. A library for which the MIT
+# license is enough contributes only that one. Any other library contributes all its license files.
 libraries() {
     local name version dir file files text
     local -A users=()
@@ -124,7 +124,7 @@ libraries() {
     while read -r name version _; do
         dir=$(grep -F "/$name-${version#v}/Cargo.toml" "$work/manifests") || fail "no sources of $name"
         files=("${dir%/*}"/LICENSE-MIT)
-        [ -e "${files[0]}" ] || files=("${dir%/*}"/LICENSE*)
+        [ -e "${files[0]}" ] && ! grep -q '^license = .* AND ' "$dir" || files=("${dir%/*}"/LICENSE*)
         # Some crates name the Apache license without including its text.
         [ -e "${files[0]}" ] || ! grep -q '^license = .*Apache-2.0' "$dir" || files=(LICENSE-APACHE)
         grep -qE "Permission is hereby granted, free of charge|Apache License|Permission to use, copy, modify, and/or distribute|Redistribution and use in source" "${files[@]}" ||

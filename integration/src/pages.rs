@@ -124,8 +124,8 @@ const CONFIG_INTRO: [&str; 5] = [
      G and T mean the same, in either case. `\"2GB\"` is refused because it is ambiguous. Sizes must \
      be multiples of 4 KiB. Keys that end in `_ms` are milliseconds.",
     "Where a path allows `%n` for the node's name, write `%%` for a percent sign.",
-    "The file is TOML in UTF-8, with or without a byte order mark, or in UTF-16, with any line \
-     endings. Invisible characters outside comments, such as no-break spaces, are refused; write an \
+    "The file is TOML in UTF-8, or in UTF-16 with a byte order mark. Its lines end with LF or \
+     CRLF. Invisible characters outside comments, such as no-break spaces, are refused; write an \
      intended one as `\"\\u00A0\"`.",
     "An error names the file, the line and the correction. Unknown keys are errors, and so are two \
      nodes with one address and a volume that is larger than its device.",

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use super::{
     Character, DATA_NODES_MAX, DISK_TIMEOUT_MS_RANGE, DROP_AFTER_MS_RANGE, JOURNAL_BYTES_MIN,
-    LEASE_MS_RANGE, MEMORY_BYTES_MIN, NAME_BYTES_MAX, SOCKET_PATH_BYTES_MAX, VOLUME_BYTES_MAX,
-    VOLUMES_MAX, WITNESSES_MAX, size,
+    LEASE_MS_RANGE, MEMORY_BYTES_MIN, NAME_BYTES_MAX, NotText, SOCKET_PATH_BYTES_MAX,
+    VOLUME_BYTES_MAX, VOLUMES_MAX, WITNESSES_MAX, size,
 };
 
 /// An error in loading a config file. The message is a single line.
@@ -59,9 +59,11 @@ pub enum ConfigError {
 /// A problem in the content of a config. Each message includes the remedy.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum Refusal {
-    /// The file is binary.
-    #[error("is not text; pass the config file with --config FILE")]
-    NotText,
+    /// The file cannot be decoded.
+    #[error(
+        "{0}; save it as UTF-8 with Unix line ends, or pass the config file with --config FILE"
+    )]
+    NotText(NotText),
     /// The file has no settings.
     #[error(
         "the config file is empty{}; copy it from another host of the resource, or create one with replctl init",

@@ -40,7 +40,7 @@ pub use notify::Notify;
 pub use scrub::Scrub;
 pub use table::is_name;
 pub use text::Character;
-pub use text::decode;
+pub use text::{NotText, decode};
 pub use tls::{Tls, TlsFiles};
 pub use web::{Web, WebControl, WebRead, WebService};
 
@@ -285,11 +285,10 @@ impl Config {
         Self::from_bytes(file, &Self::read(file)?)
     }
 
-    /// Decodes a config file that was saved as UTF-8 or UTF-16, with any line ends. Returns `None`
-    /// for a binary file.
+    /// Decodes a config file. Returns `None` if [`decode`] refuses it.
     #[must_use]
     pub fn text(bytes: &[u8]) -> Option<String> {
-        text::decode(bytes)
+        text::decode(bytes).ok()
     }
 
     /// Reads a config file without checking its contents.
@@ -312,10 +311,10 @@ impl Config {
 
     /// Decodes and validates the bytes of a config file. Errors name `file`.
     pub fn from_bytes(file: &Path, bytes: &[u8]) -> Result<Self, ConfigError> {
-        let text = text::decode(bytes).ok_or_else(|| ConfigError::Refused {
+        let text = text::decode(bytes).map_err(|cause| ConfigError::Refused {
             file: file.to_owned(),
             line: 1,
-            refusal: Box::new(Refusal::NotText),
+            refusal: Box::new(Refusal::NotText(cause)),
         })?;
         Self::parse(file, &text)
     }

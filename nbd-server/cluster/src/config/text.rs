@@ -10,30 +10,28 @@ use std::fmt;
 use toml_parser::Source;
 use toml_parser::lexer::TokenKind;
 
-/// Decodes a UTF-8 or UTF-16 file. Returns `None` for a binary file. Invalid sequences become
+/// Why a file cannot be decoded. The message follows the file's name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum NotText {
+    /// The text has a zero character.
+    #[error("is not text, or is UTF-16 without a byte order mark")]
+    Binary,
+    /// The lines end as in classic Mac OS.
+    #[error("ends its lines with CR alone, instead of LF or CRLF")]
+    LoneCr,
+}
+
+/// Decodes a file in UTF-8, or in the encoding of its byte order mark. Invalid sequences become
 /// U+FFFD, which is refused outside of comments.
-pub fn decode(bytes: &[u8]) -> Option<String> {
-    let units = |of: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = bytes.chunks_exact(2).map(|b| of([b[0], b[1]])).collect();
-        String::from_utf16_lossy(&units)
-    };
-    // Every config starts with an ASCII character, so its zero byte identifies UTF-16 without a
-    // byte-order mark.
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => units(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => units(u16::from_be_bytes),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    };
+pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
+    let (text, ..) = encoding_rs::UTF_8.decode(bytes);
     if text.contains('\0') {
-        return None;
-    }
-    let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
-    // Classic Mac OS ends lines with CR alone.
-    Some(if text.contains('\n') {
-        text.to_owned()
+        Err(NotText::Binary)
+    } else if text.trim().contains('\r') && !text.trim().contains('\n') {
+        Err(NotText::LoneCr)
     } else {
-        text.replace('\r', "\n")
-    })
+        Ok(text.into_owned())
+    }
 }
 
 /// An invisible or non-ASCII character. Its `Display` names it and, where possible, its

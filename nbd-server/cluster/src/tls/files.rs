@@ -238,8 +238,7 @@ fn private_key(file: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
     })
 }
 
-/// Reads a PEM file in any text encoding, and removes indentation and quotes left by copy and
-/// paste.
+/// Reads a PEM file, and removes indentation and quotes left by copy and paste.
 pub fn read(file: &Path, command: &'static str) -> Result<Vec<u8>, FileError> {
     let bytes = small_file::read(file).map_err(|source| FileError::Read {
         file: file.to_owned(),
@@ -251,7 +250,10 @@ pub fn read(file: &Path, command: &'static str) -> Result<Vec<u8>, FileError> {
         let file = file.to_owned();
         return Err(FileError::Der { file, command });
     }
-    let text = decode(&bytes).unwrap_or_default();
+    let text = decode(&bytes).map_err(|cause| FileError::Read {
+        file: file.to_owned(),
+        source: std::io::Error::other(format!("it {cause}; save it as PEM text in UTF-8")),
+    })?;
     let around = |c: char| c.is_whitespace() || c == '"' || c == '\'';
     let lines = text.lines().map(|line| line.trim_matches(around));
     Ok(lines

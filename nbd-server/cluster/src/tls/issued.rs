@@ -81,15 +81,17 @@ impl Issued {
 
     /// Whether a file is meant to have certificates, and no secret.
     pub fn is_in(bytes: &[u8]) -> bool {
-        decode(bytes).is_some_and(|text| text.contains(TABLE) || text.contains(HEADING.trim_end()))
+        decode(bytes).is_ok_and(|text| text.contains(TABLE) || text.contains(HEADING.trim_end()))
     }
 
-    /// Parses a file of `node`, in any encoding and with any line ends. The result is not empty.
+    /// Parses a file of `node`. The result is not empty.
     ///
     /// # Errors
     /// Names the fault, and quotes no key.
     pub fn parse(bytes: &[u8], node: &str) -> Result<Vec<Self>, String> {
-        let file = decode(bytes).and_then(|text| toml::from_str::<File>(&text).ok());
+        let file = decode(bytes)
+            .ok()
+            .and_then(|text| toml::from_str::<File>(&text).ok());
         let all = file.map(|file| file.issued).filter(|all| !all.is_empty());
         let all = all.ok_or(DAMAGED)?;
         for issued in &all {

@@ -7,7 +7,7 @@ use std::fmt;
 
 use sha2::{Digest, Sha256};
 
-use crate::config::decode;
+use crate::config::{NotText, decode};
 
 const ALPHABET: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 /// The number of characters without separators. They encode 128 bits and a 22-bit checksum.
@@ -21,9 +21,9 @@ pub struct Secret([u8; 16]);
 /// An error in parsing a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
-    /// The file is binary.
-    #[error("it is not text")]
-    NotText,
+    /// The file cannot be decoded.
+    #[error("it {0}")]
+    NotText(NotText),
     /// The file contains no secret.
     #[error("it contains no secret")]
     Empty,
@@ -91,12 +91,12 @@ impl Secret {
         Ok(secret)
     }
 
-    /// Parses a file with one secret per line, in any text encoding.
+    /// Parses a file with one secret per line.
     ///
     /// # Errors
     /// Fails if a line is invalid or the file has no secret.
     pub fn parse_file(bytes: &[u8]) -> Result<Vec<Self>, SecretError> {
-        let text = decode(bytes).ok_or(SecretError::NotText)?;
+        let text = decode(bytes).map_err(SecretError::NotText)?;
         let mut secrets = Vec::new();
         for (index, line) in text.lines().enumerate() {
             let line = line.split('#').next().unwrap_or_default();

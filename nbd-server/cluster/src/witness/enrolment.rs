@@ -81,16 +81,16 @@ impl Enrolment {
         HEADING.to_owned() + &toml::to_string(self).expect("all fields are TOML values")
     }
 
-    /// Parses a file in any encoding and with any line ends.
+    /// Parses the bytes of a file.
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         let cause = if bytes.len() > BYTES_MAX {
             format!("it is larger than {} KiB", BYTES_MAX >> 10)
         } else {
             match decode(bytes) {
-                None => "it is not text".to_owned(),
-                Some(text) if text.trim().is_empty() => "it is empty".to_owned(),
+                Err(cause) => format!("it {cause}"),
+                Ok(text) if text.trim().is_empty() => "it is empty".to_owned(),
                 // Only the error's first line is shown, because the others may quote the key.
-                Some(text) => match toml::from_str(&text) {
+                Ok(text) => match toml::from_str(&text) {
                     Ok(enrolment) => return Ok(enrolment),
                     Err(error) => error.message().lines().take(1).collect(),
                 },

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use repl_base::Failure;
-use repl_cluster::config::Config;
+use repl_cluster::config::{Config, decode};
 
 pub(super) const REPOSITORY: &str = "RESTIC_REPOSITORY";
 pub(super) const REPOSITORY_FILE: &str = "RESTIC_REPOSITORY_FILE";
@@ -49,7 +49,8 @@ pub(super) fn read(file: &Path) -> Result<Variables, Failure> {
             "cannot read {shown} ({why}); it needs the lines {REPOSITORY}=... and RESTIC_PASSWORD=..."
         ))
     })?;
-    let text = Config::text(&bytes).ok_or_else(|| "save it as UTF-8".to_owned());
+    let text =
+        decode(&bytes).map_err(|cause| format!("it {cause}; save it as UTF-8 with Unix line ends"));
     text.and_then(|text| parse(&text))
         .map_err(|why| Failure::Failed(format!("{shown}: {why}")))
 }

@@ -35,17 +35,21 @@ fn a_config_is_the_same_however_an_editor_saved_it() {
         ("plain", text.clone().into_bytes()),
         ("mark", [b"\xef\xbb\xbf", text.as_bytes()].concat()),
         ("CRLF", text.replace('\n', "\r\n").into_bytes()),
-        ("CR", text.replace('\n', "\r").into_bytes()),
         ("UTF-16LE", [b"\xff\xfe", &little[..]].concat()),
         ("UTF-16BE", [b"\xfe\xff", &big[..]].concat()),
-        ("UTF-16LE without a mark", little.clone()),
-        ("UTF-16BE without a mark", big.clone()),
         ("Latin-1 in a comment", latin),
     ] {
         assert_eq!(load(&bytes), Ok(clean.clone()), "{how}");
     }
-    let refused = load(b"\x7fELF\x02\x01\x01\0\0\0").unwrap_err();
-    assert!(refused.contains("is not text"), "{refused}");
+    for (bytes, cause) in [
+        (b"\x7fELF\x02\x01\x01\0\0\0".to_vec(), "is not text"),
+        (little, "UTF-16 without a byte order mark"),
+        (big, "UTF-16 without a byte order mark"),
+        (text.replace('\n', "\r").into_bytes(), "CR alone"),
+    ] {
+        let refused = load(&bytes).unwrap_err();
+        assert!(refused.contains(cause), "{refused}");
+    }
     let latin = SMALL.replace("/d/%n", "/d/?").into_bytes();
     let latin: Vec<u8> = latin
         .into_iter()
