@@ -13,26 +13,18 @@ mod page;
 mod undo;
 
 use std::io::{self, Write};
-use std::time::Duration;
 
 use data_path::channel::Stream;
+use tokio::net::{TcpStream, UnixStream};
 
 use crate::control::common::limits::{Slot, Slots};
-use crate::control::runtime::{self, Socket};
+use crate::control::runtime;
 
 pub(super) use exposition::Scrape;
-use http::{Refusal, Reply, Request};
+use http::{Duplex, TOO_MANY};
 
 /// The most connections at a time.
 pub(super) const CONNECTIONS_MAX: u32 = 8;
-/// How long a client may take to send its request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a client may take to read the response.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to discard further input after the response.
-const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The size of one read.
-const READ_BYTES: usize = 2048;
 
 /// The connections to the metrics address.
 #[derive(Debug)]
@@ -62,60 +54,25 @@ impl Metrics {
 
 /// Answers "too many connections" if that is possible without waiting.
 fn refuse_connection(stream: Stream) {
-    let bytes = Reply::refusal(Refusal::TooMany).into_bytes();
     // The accepted socket is non-blocking. If the write fails, the client only sees the connection
     // close.
     let _ = match stream {
-        Stream::Unix(mut stream) => stream.write(&bytes),
-        Stream::Tcp(mut stream) => stream.write(&bytes),
+        Stream::Unix(mut stream) => stream.write(TOO_MANY),
+        Stream::Tcp(mut stream) => stream.write(TOO_MANY),
     };
 }
 
 async fn connection(stream: Stream, scrape: impl FnOnce() -> Scrape, _slot: Slot) {
-    let done = async {
-        let socket = Socket::new(stream)?;
-        let reply = match tokio::time::timeout(REQUEST_TIMEOUT, request(&socket)).await {
-            Ok(Ok(Some(parsed))) => page(parsed, scrape),
-            Ok(Ok(None)) => return Ok(()),
-            Ok(Err(error)) => return Err(error),
-            // The timed-out read is still in flight, but it does not block the write.
-            Err(_) => Reply::refusal(Refusal::TooSlow),
-        };
-        tokio::time::timeout(WRITE_TIMEOUT, socket.write_all(reply.into_bytes()))
-            .await
-            .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-        socket.end_writing();
-        // Closing a socket with unread input resets the connection, which can discard the response.
-        let rest = async { while socket.read(READ_BYTES).await.is_ok_and(|b| !b.is_empty()) {} };
-        let _ = tokio::time::timeout(LINGER_TIMEOUT, rest).await;
-        Ok(())
-    };
-    if let Err(error) = done.await {
-        tracing::debug!("a request for metrics ended: {error}");
+    match register(stream) {
+        Ok(socket) => http::serve(socket, |format| exposition::encode(scrape(), format).ok()).await,
+        Err(error) => tracing::debug!("a request for metrics ended: {error}"),
     }
 }
 
-/// Reads a request. Returns `None` if the client disconnects first.
-async fn request(socket: &Socket) -> io::Result<Option<Request>> {
-    let mut received = Vec::new();
-    loop {
-        let bytes = socket.read(READ_BYTES).await?;
-        if bytes.is_empty() {
-            return Ok(None);
-        }
-        received.extend_from_slice(&bytes);
-        if let Some(parsed) = http::parse(&received) {
-            return Ok(Some(parsed));
-        }
-    }
-}
-
-fn page(parsed: Request, scrape: impl FnOnce() -> Scrape) -> Reply {
-    match parsed {
-        Request::Page { format, head } => match exposition::encode(scrape(), format) {
-            Ok(text) => Reply::page(format, text, head),
-            Err(std::fmt::Error) => Reply::refusal(Refusal::Broken),
-        },
-        Request::Refused(refusal) => Reply::refusal(refusal),
-    }
+/// hyper needs one of tokio's own sockets. Both engines drive those, as they do the listeners.
+fn register(stream: Stream) -> io::Result<Box<dyn Duplex>> {
+    Ok(match stream {
+        Stream::Unix(stream) => Box::new(UnixStream::from_std(stream)?),
+        Stream::Tcp(stream) => Box::new(TcpStream::from_std(stream)?),
+    })
 }

@@ -308,11 +308,6 @@ impl Socket {
         self.tcp().map_or(Ok((0, 0)), packet_bytes)
     }
 
-    /// Shuts down the write side. Reading is still possible.
-    pub fn end_writing(&self) {
-        self.shut_down(Shutdown::Write);
-    }
-
     fn shut_down(&self, how: Shutdown) {
         // Fails only if there is no connection left.
         let _ = match &self.stream {

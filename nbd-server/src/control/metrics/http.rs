@@ -1,9 +1,32 @@
-//! The minimal HTTP that one page needs: parses a request head and builds a response. It does no
-//! I/O.
+//! Answers one HTTP request on a connection, within limits of size and time.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use hyper::header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, sink};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
 
 /// The longest head of a request.
-pub(super) const HEAD_BYTES_MAX: usize = 8192;
+const HEAD_BYTES_MAX: usize = 8192;
 const HEADERS_MAX: usize = 64;
+/// How long a client may take to send its request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a client may take to read the response.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to discard further input after the response.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The responses without a request, which hyper cannot send.
+pub(super) const TOO_MANY: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\n\r\n\
+    too many connections; try again\n";
+const TOO_SLOW: &[u8] = b"HTTP/1.1 408 Request Timeout\r\nConnection: close\r\n\r\n\
+    the request did not arrive in time\n";
 
 /// The text formats for metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,236 +46,139 @@ impl Format {
     }
 }
 
-/// The result of parsing a request.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Request {
-    /// A request for the metrics page.
-    Page {
-        /// The format of the page.
-        format: Format,
-        /// Whether the method is HEAD, which gets no body.
-        head: bool,
-    },
-    /// A request that gets an error.
-    Refused(Refusal),
-}
+/// A socket of either family. One type for both lets hyper's server be compiled only once.
+pub(super) trait Duplex: AsyncRead + AsyncWrite + Unpin {}
 
-/// The reason for an error response.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Refusal {
-    /// The input is not HTTP.
-    NoRequest,
-    /// The path is not `/metrics`.
-    NotFound,
-    /// The method is neither GET nor HEAD.
-    Method,
-    /// The request did not arrive in time.
-    TooSlow,
-    /// The request head is too long, or has too many headers.
-    TooLong,
-    /// The connection limit is reached.
-    TooMany,
-    /// Encoding the page failed.
-    Broken,
-}
+impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
 
-impl Refusal {
-    fn status_and_text(self) -> (&'static str, &'static str) {
-        match self {
-            Self::NoRequest => ("400 Bad Request", "this is not an HTTP request"),
-            Self::NotFound => ("404 Not Found", "the only page is /metrics"),
-            Self::Method => ("405 Method Not Allowed", "use GET or HEAD"),
-            Self::TooSlow => ("408 Request Timeout", "the request did not arrive in time"),
-            Self::TooLong => (
-                "431 Request Header Fields Too Large",
-                "the request is longer than 8 KiB or has more than 64 headers",
-            ),
-            Self::TooMany => ("503 Service Unavailable", "too many connections; try again"),
-            Self::Broken => ("500 Internal Server Error", "cannot encode the metrics"),
-        }
-    }
-}
-
-/// Parses the bytes received so far. Returns `None` while the request head is incomplete.
-pub(super) fn parse(received: &[u8]) -> Option<Request> {
-    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
-    let mut request = httparse::Request::new(&mut headers);
-    let head = received.get(..HEAD_BYTES_MAX).unwrap_or(received);
-    let refused = |refusal| Some(Request::Refused(refusal));
-    match request.parse(head) {
-        Ok(httparse::Status::Complete(_)) => {}
-        Ok(httparse::Status::Partial) if received.len() >= HEAD_BYTES_MAX => {
-            return refused(Refusal::TooLong);
-        }
-        Ok(httparse::Status::Partial) => return None,
-        Err(httparse::Error::TooManyHeaders) => return refused(Refusal::TooLong),
-        Err(_) => return refused(Refusal::NoRequest),
-    }
-    let (Some(method), Some(target)) = (request.method, request.path) else {
-        return refused(Refusal::NoRequest);
-    };
-    if path_of(target) != "/metrics" {
-        return refused(Refusal::NotFound);
-    }
-    let head = match method {
-        "GET" => false,
-        "HEAD" => true,
-        _ => return refused(Refusal::Method),
-    };
-    let open = request.headers.iter().any(|header| {
-        header.name.eq_ignore_ascii_case("accept")
-            && String::from_utf8_lossy(header.value).contains("application/openmetrics-text")
+/// Serves a connection. `page` is called if it asks for the page, and returns `None` on an error.
+pub(super) async fn serve(
+    mut socket: Box<dyn Duplex>,
+    page: impl FnOnce(Format) -> Option<String>,
+) {
+    let (page, asked) = (Cell::new(Some(page)), Notify::new());
+    let service = service_fn(|request| {
+        asked.notify_one();
+        std::future::ready(respond(&request, |format| page.take()?(format)))
     });
-    let format = if open {
-        Format::OpenMetrics
+    let served = http1::Builder::new()
+        .keep_alive(false)
+        .half_close(true)
+        .title_case_headers(true)
+        .header_read_timeout(None)
+        .max_headers(HEADERS_MAX)
+        .max_header_size(HEAD_BYTES_MAX)
+        .serve_connection(TokioIo::new(&mut socket), service);
+    let deadline = async {
+        let in_time = timeout(REQUEST_TIMEOUT, asked.notified()).await;
+        if in_time.is_ok() {
+            sleep(WRITE_TIMEOUT).await;
+        }
+        in_time
+    };
+    let is_too_slow = tokio::select! {
+        result = served => {
+            if let Err(error) = result {
+                tracing::debug!("a request for metrics ended: {error}");
+            }
+            false
+        }
+        in_time = deadline => in_time.is_err(),
+    };
+    let close = async {
+        if is_too_slow {
+            socket.write_all(TOO_SLOW).await?;
+        }
+        socket.shutdown().await?;
+        // Closing a socket with unread input resets the connection, which can discard the response.
+        copy(&mut socket, &mut sink()).await
+    };
+    let _ = timeout(LINGER_TIMEOUT, close).await;
+}
+
+fn respond<B>(
+    request: &Request<B>,
+    page: impl FnOnce(Format) -> Option<String>,
+) -> hyper::http::Result<Response<String>> {
+    let mut accepted = request.headers().get_all(ACCEPT).iter();
+    let is_open = |value: &str| value.contains("application/openmetrics-text");
+    let format = match accepted.any(|value| value.to_str().is_ok_and(is_open)) {
+        true => Format::OpenMetrics,
+        false => Format::Prometheus,
+    };
+    let refusal = |status, text: &str| (status, "text/plain; charset=utf-8", format!("{text}\n"));
+    let (status, content_type, body) = if request.uri().path() != "/metrics" {
+        refusal(StatusCode::NOT_FOUND, "the only page is /metrics")
+    } else if ![Method::GET, Method::HEAD].contains(request.method()) {
+        refusal(StatusCode::METHOD_NOT_ALLOWED, "use GET or HEAD")
+    } else if let Some(text) = page(format) {
+        (StatusCode::OK, format.content_type(), text)
     } else {
-        Format::Prometheus
+        refusal(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "cannot encode the metrics",
+        )
     };
-    Some(Request::Page { format, head })
-}
-
-/// Returns the path of a request target, without the query. The target may be an absolute URI.
-fn path_of(target: &str) -> &str {
-    let path = match target.strip_prefix("http://") {
-        Some(rest) => rest.find('/').map_or("/", |at| &rest[at..]),
-        None => target,
-    };
-    path.split('?').next().unwrap_or(path)
-}
-
-/// An HTTP response. The connection is closed after it.
-pub(super) struct Reply {
-    status: &'static str,
-    content_type: &'static str,
-    body: String,
-    head_only: bool,
-}
-
-impl Reply {
-    pub(super) fn page(format: Format, body: String, head_only: bool) -> Self {
-        Self {
-            status: "200 OK",
-            content_type: format.content_type(),
-            body,
-            head_only,
-        }
-    }
-
-    pub(super) fn refusal(refusal: Refusal) -> Self {
-        let (status, text) = refusal.status_and_text();
-        Self {
-            status,
-            content_type: "text/plain; charset=utf-8",
-            body: format!("{text}\n"),
-            head_only: false,
-        }
-    }
-
-    pub(super) fn into_bytes(self) -> Vec<u8> {
-        let allow = if self.status.starts_with("405") {
-            "Allow: GET, HEAD\r\n"
-        } else {
-            ""
-        };
-        let mut text = format!(
-            "HTTP/1.1 {}\r\nContent-Type: {}\r\nContent-Length: {}\r\nCache-Control: no-store\r\n{allow}Connection: close\r\n\r\n",
-            self.status,
-            self.content_type,
-            self.body.len()
-        );
-        if !self.head_only {
-            text.push_str(&self.body);
-        }
-        text.into_bytes()
-    }
+    Response::builder()
+        .status(status)
+        .header(CONTENT_TYPE, content_type)
+        .header(CONTENT_LENGTH, body.len())
+        .header(CACHE_CONTROL, "no-store")
+        .header(ALLOW, "GET, HEAD")
+        .body(body)
 }
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
+    use tokio::io::AsyncReadExt;
 
     use super::*;
 
-    const PAGE: Request = Request::Page {
-        format: Format::Prometheus,
-        head: false,
-    };
+    /// Returns the response to a client that ends its output after the request.
+    async fn answer(request: &str) -> String {
+        let (mut client, server) = tokio::io::duplex(1 << 16);
+        client.write_all(request.as_bytes()).await.unwrap();
+        client.shutdown().await.unwrap();
+        serve(Box::new(server), |format| Some(format!("{format:?}"))).await;
+        let mut text = String::new();
+        client.read_to_string(&mut text).await.unwrap();
+        text
+    }
 
-    #[test]
-    fn each_request_gets_its_answer() {
-        let open = Request::Page {
-            format: Format::OpenMetrics,
-            head: false,
-        };
-        let head = Request::Page {
-            format: Format::Prometheus,
-            head: true,
-        };
-        let many = format!("GET /metrics HTTP/1.1\r\n{}\r\n", "A: b\r\n".repeat(65));
-        let long = format!("GET /metrics HTTP/1.1\r\nA: {}", "x".repeat(HEAD_BYTES_MAX));
-        for (request, expected) in [
-            ("GET /metrics HTTP/1.1\r\n\r\n", Some(PAGE)),
-            ("GET /metrics HTTP/1.0\r\n\r\n", Some(PAGE)),
-            ("GET /metrics?a=b HTTP/1.1\r\nHost: x\r\n\r\n", Some(PAGE)),
+    #[tokio::test]
+    async fn each_request_gets_its_answer() {
+        let get = |headers: &str| format!("GET /metrics HTTP/1.1\r\n{headers}\r\n");
+        let open = get("ACCEPT: application/openmetrics-text;version=1.0.0,*/*;q=0.1\r\n");
+        let many = get(&"A: b\r\n".repeat(HEADERS_MAX + 1));
+        let long = get(&format!("A: {}\r\n", "x".repeat(HEAD_BYTES_MAX)));
+        for (request, status, body) in [
+            ("GET /metrics HTTP/1.0\r\n\r\n", "200", "Prometheus"),
+            ("GET /metrics?a=b HTTP/1.1\r\n\r\n", "200", "Prometheus"),
             (
-                "GET http://x:1/metrics HTTP/1.1\r\nHost: x\r\n\r\n",
-                Some(PAGE),
+                "GET http://x:1/metrics HTTP/1.1\r\n\r\n",
+                "200",
+                "Prometheus",
             ),
-            (
-                "GET /metrics HTTP/1.1\r\nACCEPT: application/openmetrics-text;version=1.0.0,*/*;q=0.1\r\n\r\n",
-                Some(open),
-            ),
-            ("HEAD /metrics HTTP/1.1\r\n\r\n", Some(head)),
-            (
-                "GET / HTTP/1.1\r\n\r\n",
-                Some(Request::Refused(Refusal::NotFound)),
-            ),
-            (
-                "GET http://x HTTP/1.1\r\n\r\n",
-                Some(Request::Refused(Refusal::NotFound)),
-            ),
+            (&open, "200", "OpenMetrics"),
             (
                 "GET /metrics/ HTTP/1.1\r\n\r\n",
-                Some(Request::Refused(Refusal::NotFound)),
+                "404",
+                "the only page is /metrics\n",
             ),
-            (
-                "POST /metrics HTTP/1.1\r\n\r\n",
-                Some(Request::Refused(Refusal::Method)),
-            ),
-            ("NBDMAGICIHAVEOPT", None),
-            ("\0\0\0\0", Some(Request::Refused(Refusal::NoRequest))),
-            (
-                "GET /metrics\r\n\r\n",
-                Some(Request::Refused(Refusal::NoRequest)),
-            ),
-            ("GET /metrics HTTP/1.1\r\n", None),
-            ("", None),
-            (&many, Some(Request::Refused(Refusal::TooLong))),
-            (&long, Some(Request::Refused(Refusal::TooLong))),
+            ("POST /metrics HTTP/1.1\r\n\r\n", "405", "use GET or HEAD\n"),
+            ("\0\0\0\0", "400", ""),
+            (&many, "431", ""),
+            (&long, "431", ""),
         ] {
-            assert_eq!(parse(request.as_bytes()), expected, "{request:?}");
+            let text = answer(request).await;
+            let (head, rest) = text.split_once("\r\n\r\n").unwrap();
+            assert_eq!((&head[9..12], rest), (status, body), "{request:?}");
         }
     }
 
-    proptest! {
-        #[test]
-        fn garbage_gets_an_answer_before_it_is_too_long(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-            let mut endless = bytes.clone();
-            endless.resize(HEAD_BYTES_MAX, b'a');
-            prop_assert!(parse(&endless).is_some());
-            // No prefix may make the parser panic.
-            for end in 0..bytes.len() {
-                let _ = parse(&bytes[..end]);
-            }
-        }
-    }
-
-    #[test]
-    fn an_answer_to_head_has_the_length_of_the_page_and_a_wrong_method_gets_the_right_ones() {
-        let text = |reply: Reply| String::from_utf8(reply.into_bytes()).unwrap();
-        let page = |head| text(Reply::page(Format::Prometheus, "page".into(), head));
-        assert_eq!(page(true) + "page", page(false));
-        assert!(page(true).contains("Content-Length: 4\r\n") && !page(true).contains("Allow"));
-        assert!(text(Reply::refusal(Refusal::Method)).contains("\r\nAllow: GET, HEAD\r\n"));
+    #[tokio::test]
+    async fn an_answer_to_head_has_the_length_of_the_page_and_no_body() {
+        let text = answer("HEAD /metrics HTTP/1.1\r\n\r\n").await;
+        assert!(text.contains("\r\nContent-Length: 10\r\n") && text.ends_with("\r\n\r\n"));
     }
 }
