@@ -9,6 +9,8 @@ use std::path::Path;
 
 use nix::sys::stat::{major, minor};
 use nix::unistd::{AccessFlags, access};
+use procfs::process::{LimitValue, Limits};
+use procfs::{Meminfo, ProcessCGroups};
 use replicator::meta::config::Name;
 use replicator::meta::superblock::Superblock;
 use replicator::meta::volumes::{VolumeRecord, Volumes};
@@ -88,17 +90,21 @@ pub fn check_unused_volumes(config: &Config, superblock: &Superblock) -> Result<
 /// # Errors
 /// Returns the required and the available amount, and a remedy.
 pub fn check_memory(config: &Config, pid: i32) -> Result<(), String> {
-    let meminfo = lossy::read("/proc/meminfo").unwrap_or_default();
-    let total = |key| Some(number_after(&meminfo, key)? << 10);
-    let with_swap = |bytes: u64| bytes.saturating_add(total("SwapTotal:").unwrap_or(0));
-    let process = lossy::read(format!("/proc/{pid}/limits")).unwrap_or_default();
+    let meminfo = lossy::parse::<Meminfo>("/proc/meminfo");
+    let swap_bytes = meminfo.as_ref().map_or(0, |host| host.swap_total);
+    let with_swap = |bytes: u64| bytes.saturating_add(swap_bytes);
+    let process = lossy::parse::<Limits>(format!("/proc/{pid}/limits"));
+    let address_bytes = match process.map(|limits| limits.max_address_space.soft_limit) {
+        Some(LimitValue::Value(bytes)) => Some(bytes),
+        _ => None,
+    };
     let limits = [
-        (total("MemTotal:").map(with_swap), "this host has"),
-        (cgroup_limit_bytes(pid).map(with_swap), "MemoryMax allows"),
         (
-            number_after(&process, "Max address space"),
-            "ulimit -v allows",
+            meminfo.map(|host| with_swap(host.mem_total)),
+            "this host has",
         ),
+        (cgroup_limit_bytes(pid).map(with_swap), "MemoryMax allows"),
+        (address_bytes, "ulimit -v allows"),
     ];
     let check = |(limit, what): (Option<u64>, _)| memory_fits(config, limit, what);
     limits.into_iter().try_for_each(check)
@@ -144,8 +150,9 @@ pub(crate) fn cgroup_room_bytes(pid: i32) -> Option<u64> {
 
 /// Applies `value` to the directory and `memory.max` of each limited control group of a process.
 fn lowest_of_cgroups(pid: i32, value: impl Fn(&Path, u64) -> u64) -> Option<u64> {
-    let groups = lossy::read(format!("/proc/{pid}/cgroup")).ok()?;
-    let group = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
+    let groups: ProcessCGroups = lossy::parse(format!("/proc/{pid}/cgroup"))?;
+    let unified = groups.0.iter().find(|group| group.hierarchy == 0)?;
+    let group = unified.pathname.strip_prefix('/')?;
     let limit = |group: &Path| {
         let dir = Path::new("/sys/fs/cgroup").join(group);
         let limit = lossy::read(dir.join("memory.max")).ok()?;
@@ -238,8 +245,8 @@ mod tests {
 
     #[test]
     fn a_number_belongs_to_the_line_that_begins_with_its_key() {
-        let table = "inactive_file 7\nactive_file 9 kB\nMax address space unlimited 5\n";
-        let keys = ["active_file ", "inactive_file ", "Max address space"];
+        let table = "inactive_file 7\nactive_file 9 kB\nanon max 5\n";
+        let keys = ["active_file ", "inactive_file ", "anon "];
         assert_eq!(
             keys.map(|key| number_after(table, key)),
             [Some(9), Some(7), None]

@@ -9,10 +9,12 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use procfs::FromBufReadSI;
+use procfs::net::TcpNetEntries;
 use serde::{Deserialize, Serialize};
 
 use crate::host::bounded;
@@ -245,35 +247,12 @@ pub(crate) fn sockets_of(process: impl std::fmt::Display) -> io::Result<BTreeSet
 
 /// Returns the socket with these two ends in the text of `/proc/net/tcp` or `tcp6`.
 fn socket_in(table: &str, local: SocketAddr, remote: SocketAddr) -> Option<SocketId> {
-    let wanted = [local, remote].map(|end| Some((end.ip().to_canonical(), end.port())));
-    table.lines().find_map(|line| {
-        let mut fields = line.split_whitespace();
-        let ends = [fields.nth(1)?, fields.next()?].map(parse_end);
-        let inode = fields.nth(6)?.parse().ok()?;
-        (ends == wanted).then_some(SocketId(inode))
-    })
-}
-
-/// The kernel prints an address as 32-bit words in the host's byte order.
-#[expect(
-    clippy::host_endian_bytes,
-    reason = "the kernel prints the words in its own order"
-)]
-fn parse_end(field: &str) -> Option<(IpAddr, u16)> {
-    let (words, port) = field.split_once(':')?;
-    let mut bytes = Vec::new();
-    for start in (0..words.len()).step_by(8) {
-        bytes.extend(
-            u32::from_str_radix(words.get(start..start + 8)?, 16)
-                .ok()?
-                .to_ne_bytes(),
-        );
-    }
-    let address = match <[u8; 4]>::try_from(bytes.as_slice()) {
-        Ok(v4) => IpAddr::from(v4),
-        Err(_) => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?),
-    };
-    Some((address.to_canonical(), u16::from_str_radix(port, 16).ok()?))
+    let ends = |ends: [SocketAddr; 2]| ends.map(|end| (end.ip().to_canonical(), end.port()));
+    let rows = TcpNetEntries::from_buf_read(table.as_bytes(), procfs::current_system_info());
+    let mut rows = rows.ok()?.0.into_iter();
+    let row =
+        rows.find(|row| ends([row.local_address, row.remote_address]) == ends([local, remote]));
+    Some(SocketId(row?.inode))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use data_path::reactor::file::DirectFile;
 use data_path::reactor::{available_bytes, data_path_bytes};
+use procfs::ProcessCGroups;
 use replicator::meta::volumes::Volumes;
 
 use super::{check_memory, check_unused_volumes, check_watchdog, memory_fits, superblock};
@@ -63,8 +64,12 @@ pub fn check_changes(daemon: &Daemon<'_>, file: &Config) -> Result<(), String> {
 
 fn check_settings(daemon: &Daemon<'_>, file: &Config, new: &Node) -> Result<(), String> {
     let (running, old) = (daemon.config, daemon.node);
-    let cgroup = lossy::read(format!("/proc/{}/cgroup", daemon.pid)).unwrap_or_default();
-    let sandbox = cgroup.contains("/repld@").then(|| Sandbox::of(file));
+    let groups = lossy::parse::<ProcessCGroups>(format!("/proc/{}/cgroup", daemon.pid));
+    let is_unit = groups
+        .into_iter()
+        .flatten()
+        .any(|group| group.pathname.contains("/repld@"));
+    let sandbox = is_unit.then(|| Sandbox::of(file));
     let sandbox = sandbox.flatten();
     if let Some(sandbox) = &sandbox {
         let known = sandbox.conflicts(running, old);

@@ -19,9 +19,10 @@ use std::time::{Duration, Instant};
 
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
-use nix::sys::stat::{major, minor};
+use nix::sys::stat::makedev;
+use procfs::process::Stat;
+use procfs::{LockType, Locks};
 
-use crate::host::bounded;
 use crate::host::file_id::device_number;
 use crate::host::loops::{WritableLoop, writable_loop};
 use crate::host::lossy;
@@ -344,10 +345,9 @@ fn keep_qemu_from_writing(file: &File) {
 
 /// Returns the holder of the lock on a file or device node.
 fn locked_by(path: &Path) -> User {
-    let locks = bounded::text("/proc/locks").unwrap_or_default();
-    let pid = std::fs::metadata(path)
-        .ok()
-        .and_then(|file| lock_holder(&locks, (file.dev(), file.ino())));
+    let locks = lossy::parse::<Locks>("/proc/locks");
+    let pid = (std::fs::metadata(path).ok())
+        .and_then(|file| lock_holder(&locks?, (file.dev(), file.ino())));
     match pid {
         Some(pid) if pid > 0 => {
             process_name(pid).map_or(User::Ended(pid), |name| User::Process(pid, name))
@@ -356,37 +356,21 @@ fn locked_by(path: &Path) -> User {
     }
 }
 
-/// Finds the pid that holds the `flock` on a file in `locks`, the text of `/proc/locks`.
-fn lock_holder(locks: &str, (device, inode): (u64, u64)) -> Option<i32> {
-    let (device, inode) = (
-        format!("{:02x}:{:02x}:", major(device), minor(device)),
-        format!(":{inode}"),
-    );
-    let lock = |line: &str| {
-        let mut words = line.split_whitespace().skip(1);
-        let kind = words.next()?;
-        let (pid, file) = (words.nth(2)?, words.next()?);
-        let ours = kind == "FLOCK" && file.ends_with(&inode);
-        ours.then(|| Some((pid.parse::<i32>().ok()?, file.starts_with(&device))))?
-    };
-    let found = || locks.lines().filter_map(lock);
+/// Finds the pid that holds the `flock` on a file. The kernel lists it before those that wait.
+fn lock_holder(locks: &Locks, (device, inode): (u64, u64)) -> Option<i32> {
+    let flocks = (locks.0.iter()).filter(|lock| lock.lock_type == LockType::FLock);
+    let mut found = flocks.filter(|lock| lock.inode == inode);
     // On btrfs and overlayfs, `stat` and `/proc/locks` report different device numbers. Fall back
     // to a match of the inode alone.
-    let same = found().find(|(_, same_device)| *same_device);
-    same.or_else(|| found().next()).map(|(pid, _)| pid)
+    let same =
+        (found.clone()).find(|lock| makedev(lock.devmaj.into(), lock.devmin.into()) == device);
+    same.or_else(|| found.next())?.pid
 }
 
 /// Returns the name of a process, or `None` if it has exited or is a zombie.
 fn process_name(pid: i32) -> Option<String> {
-    let stat = lossy::read(format!("/proc/{pid}/stat")).ok()?;
-    let (before, after) = stat.rsplit_once(") ")?;
-    let ended = after.starts_with(['Z', 'X']);
-    (!ended).then(|| {
-        before
-            .split_once('(')
-            .map_or("", |(_, name)| name)
-            .to_owned()
-    })
+    let stat: Stat = lossy::parse(format!("/proc/{pid}/stat"))?;
+    (!['Z', 'X'].contains(&stat.state)).then_some(stat.comm)
 }
 
 fn own_pid() -> i32 {

@@ -14,3 +14,8 @@ pub fn read(file: impl AsRef<Path>) -> io::Result<String> {
     let bytes = bounded::read(file)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
+
+/// Reads a file of `/proc` as one of the types of `procfs`, whose own readers have no size limit.
+pub fn parse<T: procfs::FromRead>(file: impl AsRef<Path>) -> Option<T> {
+    T::from_read(read(file).ok()?.as_bytes()).ok()
+}

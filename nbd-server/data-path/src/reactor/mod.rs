@@ -70,7 +70,7 @@ mod undo_file;
 use std::io;
 use std::path::PathBuf;
 
-use crate::host::bounded;
+use crate::host::lossy;
 
 use replicator::types::{BLOCK_BYTES_U64, Time};
 
@@ -189,12 +189,7 @@ pub fn data_path_bytes(memory_bytes: u64) -> u64 {
 
 /// Returns the kernel's estimate of the available memory (`MemAvailable`).
 pub fn available_bytes() -> Option<u64> {
-    let text = bounded::text("/proc/meminfo").ok()?;
-    let line = text
-        .lines()
-        .find_map(|line| line.strip_prefix("MemAvailable:"))?;
-    let kib: u64 = line.trim().strip_suffix(" kB")?.trim().parse().ok()?;
-    Some(kib << 10)
+    lossy::parse::<procfs::Meminfo>("/proc/meminfo")?.mem_available
 }
 
 /// Divides `memory_bytes` into the pool's shares: 5/16 for clients, 5/16 for batches from peers,

@@ -4,6 +4,8 @@
 
 use std::path::Path;
 
+use procfs::ProcessCGroups;
+
 use super::{Sandbox, may_hide, word, written};
 use crate::config::Config;
 use crate::host::mounts::is_for_devices;
@@ -15,8 +17,11 @@ use crate::host::{lossy, mount_table};
 pub fn likely_cause(file: &Path, name: &str) -> Option<String> {
     // systemd sets this variable for every service.
     std::env::var_os("INVOCATION_ID")?;
-    let groups = lossy::read("/proc/self/cgroup").unwrap_or_default();
-    let mut units = groups.lines().filter_map(|line| line.rsplit('/').next());
+    let groups = lossy::parse::<ProcessCGroups>("/proc/self/cgroup");
+    let mut units = groups
+        .iter()
+        .flatten()
+        .filter_map(|group| group.pathname.rsplit('/').next());
     let unit = units.find(|unit| unit.starts_with("repld") && unit.ends_with(".service"));
     if let Some(unit) = unit.filter(|_| may_hide(file) && !file.exists()) {
         return Some(format!(

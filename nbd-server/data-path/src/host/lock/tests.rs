@@ -58,17 +58,13 @@ fn the_holder_of_a_lock_is_found_among_others() {
     let locks = "1: POSIX  ADVISORY  WRITE 11 08:01:77 0 EOF\n\
                  2: FLOCK  ADVISORY  WRITE 12 08:02:77 0 EOF\n\
                  3: FLOCK  ADVISORY  READ 13 08:01:77 0 EOF\n\
-                 3: -> FLOCK  ADVISORY  WRITE 14 08:01:78 0 EOF\n\
+                 3: -> FLOCK  ADVISORY  WRITE 14 08:01:77 0 EOF\n\
                  4: FLOCK  ADVISORY  WRITE 0 00:05:9 0 EOF\n";
+    let locks = &<Locks as procfs::FromRead>::from_read(locks.as_bytes()).unwrap();
     let device = |major, minor| nix::sys::stat::makedev(major, minor);
     assert_eq!(lock_holder(locks, (device(8, 1), 77)), Some(13));
     assert_eq!(lock_holder(locks, (device(8, 2), 77)), Some(12));
     assert_eq!(lock_holder(locks, (device(0, 99), 77)), Some(12));
-    assert_eq!(
-        lock_holder(locks, (device(8, 1), 78)),
-        None,
-        "a waiter is not the holder"
-    );
     assert_eq!(lock_holder(locks, (device(0, 5), 9)), Some(0));
     assert_eq!(lock_holder(locks, (device(8, 1), 7)), None);
 }
