@@ -29,8 +29,8 @@ pub mod waiting;
 pub mod worker;
 
 pub use data_path::host::{
-    bounded, cached, clock, cpu_budget, durable, file_id, hang_up, inspect, lock, loops, lossy,
-    mount_table, mounts,
+    bounded, cached, clock, cpu_budget, durable, file_id, fstab, hang_up, inspect, lock, loops,
+    lossy, mount_table, mounts,
 };
 
 /// Returns the host name, which is the default node name.

@@ -6,6 +6,7 @@ pub mod clock;
 pub mod cpu_budget;
 pub mod durable;
 pub mod file_id;
+pub mod fstab;
 pub mod hang_up;
 pub mod inspect;
 pub mod lock;

@@ -15,6 +15,7 @@ use repl_base::system::paths::{below, paths_in, text_or_empty};
 use repl_base::system::systemd::{self, Property};
 use repl_base::system::tree::cannot;
 use repl_cluster::config::Node;
+use repl_cluster::host::fstab;
 use repl_cluster::host::shell::quoted;
 use repl_cluster::node::mounts::unescape;
 
@@ -275,12 +276,8 @@ impl<'a> Search<'a> {
     }
 
     fn fstab(&self) -> Result<Vec<String>, Failure> {
-        let obstacle = |line: &str| {
-            let (source, dir, options) = match Vec::from_iter(line.split_whitespace())[..] {
-                [source, dir, _, options, ..] => (source, dir, options),
-                [source, dir, _] => (source, dir, "defaults"),
-                _ => return None,
-            };
+        let obstacle = |line: fstab::Line<'_>| {
+            let (source, dir, options) = (line.source, line.point, line.options);
             let has = |name: &&str| {
                 options
                     .split(',')
@@ -298,7 +295,7 @@ impl<'a> Search<'a> {
                 )
             })
         };
-        Ok(settings(&self.text("/etc/fstab")?)
+        Ok(fstab::lines(&self.text("/etc/fstab")?)
             .filter_map(obstacle)
             .collect())
     }
@@ -309,11 +306,7 @@ impl<'a> Search<'a> {
         let mut found = BTreeSet::new();
         for file in files.filter(|file| file.extension().is_some_and(|end| end == "mount")) {
             let text = text_or_empty(&file).map_err(cannot("read", &file))?;
-            let value = |key| {
-                let pairs = settings(&text).filter_map(|line| line.split_once('='));
-                let last = pairs.filter(|(name, _)| name.trim() == key).last();
-                last.map_or("", |(_, value)| value.trim())
-            };
+            let value = |key| fstab::unit_value(&text, key).unwrap_or_default();
             if !self.is_ours(value("What"), value("Where").as_ref()) {
                 continue;
             }

@@ -6,8 +6,8 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use crate::host::lossy;
 use crate::host::mount_table::{self, Mount, unescape};
+use crate::host::{fstab, lossy};
 
 const FSTAB: &str = "/etc/fstab";
 /// The directory for the administrator's units. The distribution's units are ignored, because they
@@ -120,43 +120,24 @@ fn configured() -> Vec<Unmounted> {
         places.into_iter().map(configured).collect::<Vec<_>>()
     };
     let read = |file: &Path| lossy::read(file).unwrap_or_default();
-    let fstab = Path::new(FSTAB);
-    let mut all = of(fstab, parse_fstab(&read(fstab)));
+    let table = Path::new(FSTAB);
+    let mut all = of(table, fstab_points(&read(table)));
     for entry in std::fs::read_dir(UNITS).into_iter().flatten().flatten() {
         let file = entry.path();
         if file
             .extension()
             .is_some_and(|extension| extension == "mount")
         {
-            all.extend(of(
-                &file,
-                parse_mount_unit(&read(&file)).into_iter().collect(),
-            ));
+            let point = fstab::unit_value(&read(&file), "Where").map(PathBuf::from);
+            all.extend(of(&file, Vec::from_iter(point)));
         }
     }
     all
 }
 
-/// Returns the mount points of an fstab(5): the second field of each line.
-fn parse_fstab(table: &str) -> Vec<PathBuf> {
-    let lines = table
-        .lines()
-        .map(str::trim_start)
-        .filter(|line| !line.starts_with('#'));
-    let places = lines.filter_map(|line| line.split_whitespace().nth(1));
-    // Swap entries have "none" as their mount point.
-    places
-        .filter(|place| place.starts_with('/'))
-        .map(unescape)
-        .collect()
-}
-
-/// Returns the mount point of a systemd mount unit.
-fn parse_mount_unit(unit: &str) -> Option<PathBuf> {
-    let lines = unit.lines().map(str::trim);
-    let mut places =
-        lines.filter_map(|line| line.strip_prefix("Where")?.trim_start().strip_prefix('='));
-    places.next_back().map(|place| PathBuf::from(place.trim()))
+fn fstab_points(table: &str) -> Vec<PathBuf> {
+    let points = fstab::lines(table).map(|line| unescape(line.point));
+    points.filter(|point| point.is_absolute()).collect()
 }
 
 /// Returns the mount points in a mountinfo table, except directories that are bind-mounted onto
@@ -197,7 +178,7 @@ UUID=2  none            swap  sw                 0 0
 ";
 
     fn found(path: &str, mounted_too: &str) -> Option<String> {
-        let configured = parse_fstab(TABLE).into_iter().map(|place| Unmounted {
+        let configured = fstab_points(TABLE).into_iter().map(|place| Unmounted {
             place,
             file: FSTAB.into(),
         });
@@ -238,7 +219,7 @@ UUID=2  none            swap  sw                 0 0
     #[test]
     fn only_the_mount_points_above_the_existing_file_are_ignored() {
         let found = |new: &str, beside: Option<&str>| {
-            let configured = parse_fstab(TABLE).into_iter().map(|place| Unmounted {
+            let configured = fstab_points(TABLE).into_iter().map(|place| Unmounted {
                 place,
                 file: FSTAB.into(),
             });
@@ -260,15 +241,8 @@ UUID=2  none            swap  sw                 0 0
         let text =
             b"# f\xfcr die Anlage\n/dev/vg0/b\xfcro /srv/b\xfcro xfs\n/dev/vg0/pbx /srv/pbx xfs\n";
         std::fs::write(&table, text).unwrap();
-        let places = parse_fstab(&lossy::read(&table).unwrap());
+        let places = fstab_points(&lossy::read(&table).unwrap());
         assert!(places.contains(&"/srv/pbx".into()), "{places:?}");
-    }
-
-    #[test]
-    fn the_mount_point_is_read_from_a_mount_unit() {
-        let unit = "[Unit]\nDescription=Data\n[Mount]\nWhat=/dev/vg0/pbx\nWhere = /srv/pbx\n";
-        assert_eq!(parse_mount_unit(unit), Some("/srv/pbx".into()));
-        assert_eq!(parse_mount_unit(""), None, "one that is masked");
     }
 
     #[test]
@@ -314,14 +288,10 @@ UUID=2  none            swap  sw                 0 0
     }
 
     #[test]
-    fn swap_is_no_mount_point_and_the_last_one_of_a_unit_applies() {
+    fn swap_is_no_mount_point() {
         assert_eq!(
-            parse_fstab(TABLE),
+            fstab_points(TABLE),
             ["/", "/srv/pbx", "/srv/pbx/big disk"].map(PathBuf::from)
-        );
-        assert_eq!(
-            parse_mount_unit("Where=/a\nWhere=/b\n#Where=/c"),
-            Some("/b".into())
         );
     }
 }

@@ -16,7 +16,7 @@ use repl_base::procedure::rollback::Rollback;
 use repl_base::system::paths::text_or_empty;
 use repl_base::system::tree::cannot;
 use repl_cluster::config::Node;
-use repl_cluster::host::mount_table;
+use repl_cluster::host::{fstab, mount_table};
 
 use super::block::{is_read_only, opener, user};
 use super::detach::remove_device;
@@ -144,11 +144,8 @@ impl<'a> Target<'a> {
 }
 
 /// Returns whether the text of fstab(5) mounts the device.
-fn is_listed(fstab: &str, device: &Path) -> bool {
-    let mut sources = fstab
-        .lines()
-        .filter_map(|line| line.split_whitespace().next());
-    sources.any(|source| mount_table::unescape(source) == device)
+fn is_listed(table: &str, device: &Path) -> bool {
+    fstab::lines(table).any(|line| mount_table::unescape(line.source) == device)
 }
 
 #[cfg(test)]

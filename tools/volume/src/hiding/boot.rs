@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use repl_base::Failure;
 use repl_base::system::mounts;
 use repl_base::system::paths::paths_in;
+use repl_cluster::host::fstab;
 use repl_cluster::host::mount_table::unescape;
 
 use super::contents::Contents;
@@ -56,22 +57,16 @@ pub(super) fn parse_fstab(text: &str) -> Vec<Entry> {
 
 /// fstab and crypttab have their options in the fourth field, and the device in the first or second.
 fn parse_table(file: &str, source_field: usize, text: &str) -> Vec<Entry> {
-    let entry = |(number, line): (usize, &str)| {
-        let fields = Vec::from_iter(line.trim_start_matches('\u{feff}').split_ascii_whitespace());
-        let shown = fields.get(..2).filter(|two| !two[0].starts_with('#'))?;
-        let place = format!("line {number} of {file} ({})", shown.join(" "));
-        Entry::new(place, fields[source_field], fields.get(3).unwrap_or(&""))
+    let entry = |line: fstab::Line<'_>| {
+        let fields = [line.source, line.point];
+        let place = format!("line {} of {file} ({})", line.number, fields.join(" "));
+        Entry::new(place, fields[source_field], line.options)
     };
-    (1..).zip(text.lines()).filter_map(entry).collect()
+    fstab::lines(text).filter_map(entry).collect()
 }
 
 fn parse_unit(file: &Path, text: &str) -> Option<Entry> {
-    let value = |key: &str| {
-        let mut pairs = text.lines().rev().filter_map(|line| line.split_once('='));
-        pairs
-            .find(|(name, _)| name.trim() == key)
-            .map(|(_, value)| value.trim())
-    };
+    let value = |key| fstab::unit_value(text, key);
     let place = format!("the unit {}", file.file_name()?.display());
     // systemd starts an enabled unit despite `noauto`, and a target that requires it always waits.
     let is_wanted = file.parent().and_then(Path::extension) != Some("requires".as_ref());

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use repl_base::system::mounts;
 use repl_base::system::paths::settings_text;
 use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::host::fstab;
 use repl_cluster::host::mount_table::{Mount, unescape};
 
-use super::look::effective_lines;
 use crate::files::class::is_below;
 
 /// ZFS and mount units need no line in fstab. These directories, and those above them, stay mounted.
@@ -39,16 +39,14 @@ impl Disks {
         Self::new(mounts::last_known(), &settings_text("/etc/fstab"), service)
     }
 
-    fn new(table: Vec<Mount>, fstab: &str, service: &ServiceConfig) -> Self {
-        let point = |line: &str| {
-            let mut fields = line.split_whitespace();
-            let point = unescape(fields.nth(1)?);
-            let mut options = fields.nth(1).unwrap_or_default().split(',');
+    fn new(table: Vec<Mount>, fstab_text: &str, service: &ServiceConfig) -> Self {
+        let point = |line: fstab::Line<'_>| {
+            let (point, mut options) = (unescape(line.point), line.options.split(','));
             let is_removable = is_below(&point, REMOVABLE_DIRS)
                 || options.any(|option| REMOVABLE_OPTIONS.contains(&option));
             (!is_removable).then_some(point)
         };
-        let mut permanent = Vec::from_iter(effective_lines(fstab).filter_map(point));
+        let mut permanent = Vec::from_iter(fstab::lines(fstab_text).filter_map(point));
         permanent.extend(SYSTEM_DIRS.map(PathBuf::from));
         permanent.extend(service.carry.iter().chain(&service.compare).cloned());
         Self { table, permanent }
