@@ -1,13 +1,10 @@
 //! Runs a configured command with a timeout and an output limit, and kills its leftover processes.
 
-use std::io::Read;
-use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
-use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
-use repl_cluster::host::child;
+use repl_cluster::host::child::Waited;
+use repl_cluster::host::runner::{Kill, Runner};
 
 /// The maximum output that is kept, enough for about 100,000 phones.
 pub(super) const OUTPUT_BYTES_MAX: u64 = 16 << 20;
@@ -61,52 +58,27 @@ pub(super) fn shell(line: &str) -> Command {
 /// The command could not be started, timed out, or was killed by a signal.
 pub(super) fn run(mut command: Command, timeout: Duration) -> Result<Said, String> {
     let program = command.get_program().to_string_lossy().into_owned();
-    command
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
-    let spawned = command.process_group(0).spawn();
-    let mut child = spawned.map_err(|error| format!("cannot run {program}: {error}"))?;
-    let (stdout, stderr) = (read(child.stdout.take()), read(child.stderr.take()));
-    let in_time = child::exits_within(&child, timeout);
-    // Kill the group before reaping the child, because its pid can be reused after that.
-    child::signal_group(&child, Signal::SIGKILL);
-    let status = child.wait().map_err(|error| error.to_string())?;
-    if !in_time {
+    let runner = Runner {
+        kill: Kill::GroupAlways,
+        awaits_killed: true,
+        // One more byte shows that the output was cut.
+        output_bytes_max: OUTPUT_BYTES_MAX + 1,
+        ..Runner::within(timeout)
+    };
+    let ran = runner.run(command.stdin(Stdio::null()));
+    let (waited, output) = ran.map_err(|error| format!("cannot run {program}: {error}"))?;
+    if waited != Waited::Exited {
         return Err(format!("timed out after {} s", timeout.as_secs()));
     }
-    // A process that left the group may still hold the pipes open, so the wait is bounded.
-    let text = |pipe: Receiver<(Vec<u8>, bool)>| {
-        let (bytes, is_complete) = pipe
-            .recv_timeout(Duration::from_secs(1))
-            .unwrap_or_default();
-        (String::from_utf8_lossy(&bytes).into_owned(), is_complete)
-    };
-    let code = status.code().ok_or_else(|| status.to_string())?;
-    let ((stdout, is_complete), (stderr, _)) = (text(stdout), text(stderr));
     Ok(Said {
-        code,
-        stdout,
-        stderr,
-        is_complete,
+        code: output
+            .status
+            .code()
+            .ok_or_else(|| output.status.to_string())?,
+        stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
+        stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+        is_complete: output.stdout.len() as u64 <= OUTPUT_BYTES_MAX,
     })
-}
-
-/// Reads a pipe to its end in a new thread. The receiver gets up to `OUTPUT_BYTES_MAX` bytes, and
-/// whether they are the complete output.
-fn read(pipe: Option<impl Read + Send + 'static>) -> Receiver<(Vec<u8>, bool)> {
-    let (sender, receiver) = channel();
-    std::thread::spawn(move || {
-        let mut bytes = Vec::new();
-        let is_complete = pipe.is_some_and(|mut pipe| {
-            let kept = pipe.by_ref().take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes);
-            // Closing the pipe early would kill the command and change its exit code.
-            let dropped = std::io::copy(&mut pipe, &mut std::io::sink());
-            kept.is_ok() && matches!(dropped, Ok(0))
-        });
-        let _ = sender.send((bytes, is_complete));
-    });
-    receiver
 }
 
 #[cfg(test)]
@@ -140,7 +112,7 @@ mod tests {
         }
         let much = run(shell("head -c 20000000 /dev/zero"), second).unwrap();
         assert_eq!((much.code, much.is_complete), (0, false));
-        assert!(much.stdout.len() as u64 <= OUTPUT_BYTES_MAX);
+        assert_eq!(much.stdout.len() as u64, OUTPUT_BYTES_MAX + 1);
         assert!(began.elapsed() < second);
     }
 

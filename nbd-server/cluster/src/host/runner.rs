@@ -24,6 +24,8 @@ pub enum Kill {
     Process,
     /// SIGKILL for a process group, which the program gets at its start.
     Group,
+    /// Like [`Self::Group`], and also for the rest of the group after the program's own exit.
+    GroupAlways,
     /// SIGINT for the program, and SIGKILL after this time.
     AfterInterrupt(Duration),
 }
@@ -106,7 +108,7 @@ impl Runner<'_> {
         if let Some((first, last)) = logs.first().zip(logs.last()) {
             command.stdout(first.try_clone()?).stderr(last.try_clone()?);
         }
-        if self.kill == Kill::Group {
+        if matches!(self.kill, Kill::Group | Kill::GroupAlways) {
             command.process_group(0);
         }
         let mut program = (self.spawn)(command)?;
@@ -116,7 +118,13 @@ impl Runner<'_> {
             logs.iter().any(is_refused) || (self.cancel)(&program)
         });
         let (waited, status) = match child::has_ended(&program) {
-            true => (Waited::Exited, program.wait()?),
+            true => {
+                // The group's id can be reused once the program is reaped.
+                if self.kill == Kill::GroupAlways {
+                    child::signal_group(&program, Signal::SIGKILL);
+                }
+                (Waited::Exited, program.wait()?)
+            }
             false => (waited, self.end(program)?),
         };
         let contents = |log: Option<&File>| log.map_or(Ok(Vec::new()), |log| self.contents(log));
@@ -131,7 +139,7 @@ impl Runner<'_> {
     fn end(&self, mut program: Child) -> io::Result<ExitStatus> {
         match self.kill {
             Kill::Process => program.kill()?,
-            Kill::Group => child::signal_group(&program, Signal::SIGKILL),
+            Kill::Group | Kill::GroupAlways => child::signal_group(&program, Signal::SIGKILL),
             Kill::AfterInterrupt(grace) => {
                 kill(Pid::from_raw(program.id().cast_signed()), Signal::SIGINT)?;
                 if !child::exits_within(&program, grace) {
