@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use console::measure_text_width as width;
 use repl_cluster::admin::service::CallShare;
 
 use crate::{Failure, text};
@@ -91,16 +92,6 @@ fn last_column(line: &str) -> usize {
     width(&line[..start])
 }
 
-/// Returns the display width of `text`, not counting colour escape sequences.
-fn width(text: &str) -> usize {
-    let coloured = text.split('\x1b').enumerate();
-    let parts = coloured.map(|(index, part)| match part.split_once('m') {
-        Some((_, rest)) if index > 0 => rest,
-        _ => part,
-    });
-    parts.map(|part| part.chars().count()).sum()
-}
-
 /// Formats a value as JSON: indented if `pretty`, otherwise on one line.
 pub fn to_json<T: serde::Serialize>(value: &T, pretty: bool) -> Result<String, Failure> {
     if pretty {
@@ -175,5 +166,11 @@ mod tests {
     fn a_line_may_fill_the_last_column() {
         let lines = |length| fold(&format!("{} ä", "x".repeat(length))).lines().count();
         assert_eq!([78, 79].map(lines), [1, 2]);
+    }
+
+    #[test]
+    fn a_wide_character_takes_two_columns() {
+        let lines = |length| fold(&format!("{} 電", "x".repeat(length))).lines().count();
+        assert_eq!([77, 78].map(lines), [1, 2]);
     }
 }
