@@ -292,12 +292,8 @@ fn show_status(node: &Node, json: bool) -> Result<(), Failure> {
         });
         print_text(&(output::to_json(&value, true)? + "\n"))?;
     } else {
-        let width = fenced(&status).map(|(name, _)| name.len()).max();
-        let width = width.unwrap_or(0).max(4);
-        let mut text = format!(
-            "{:width$}  {:10}  {:8}  CONNECTION\n",
-            "NODE", "ROLE", "FENCED"
-        );
+        // The spaces give a column the same width in every state.
+        let mut table = vec![["NODE", "ROLE      ", "FENCED  ", "CONNECTION"].map(str::to_owned)];
         let own = (
             status.node.as_str(),
             status.role,
@@ -317,9 +313,9 @@ fn show_status(node: &Node, json: bool) -> Result<(), Failure> {
                 Some(false) => "no",
                 None => "unknown",
             };
-            text += &format!("{name:width$}  {role:10}  {fenced:8}  {connection}\n");
+            table.push([name, &role.to_string(), fenced, connection].map(str::to_owned));
         }
-        print_text(&text)?;
+        print_text(&(repl_base::ui::table::lines(table).join("\n") + "\n"))?;
     }
     if sure {
         return Ok(());

@@ -5,7 +5,9 @@ use std::path::Path;
 
 use repl_base::nodes::queries::{ask_all, ask_each, judge};
 use repl_base::system::tree::TreeStats;
+use repl_base::text;
 use repl_base::ui::advice::shown_command;
+use repl_base::ui::table;
 use repl_cluster::admin::Cause;
 use repl_cluster::admin::inventory::{Kind, Query};
 use repl_cluster::admin::problem::Problem;
@@ -140,11 +142,9 @@ impl Local {
 
     /// Returns the paragraph for the plan.
     pub fn text(&self) -> String {
-        let width = self.paths.keys().map(String::len).max().unwrap_or(0);
-        let lines = self
-            .paths
-            .iter()
-            .map(|(path, why)| repl_base::text::line(format!("  {path:width$}  {why}")) + "\n");
+        let row = |(path, why)| [String::new(), text::line(path), text::line(why)];
+        let lines = table::lines(self.paths.iter().map(row));
+        let lines = lines.into_iter().map(|line| line + "\n");
         format!(
             "\nThese stay local. replctl status --all will report when a standby differs:\n{}  the packages, the accounts, and all else that the service reads\nThe firewall stays local too, and replctl drill tests it.\n",
             String::from_iter(lines)

@@ -7,5 +7,6 @@ pub mod help;
 pub mod hidden;
 pub mod output;
 pub mod status;
+pub mod table;
 pub mod top;
 pub mod when;

@@ -10,6 +10,7 @@ use repl_cluster::config::size;
 
 use crate::ui::advice::shown_command;
 use crate::ui::output::readable;
+use crate::ui::table;
 
 mod all;
 mod backup;
@@ -59,40 +60,30 @@ fn headings(names: &str) -> Vec<Vec<Cell>> {
     vec![names.split(',').map(plain).collect()]
 }
 
-fn paint(cell: &Cell, width: usize, colour: bool) -> String {
+fn paint(cell: &Cell, colour: bool) -> String {
     let code = match cell.colour {
         Colour::Plain => None,
         Colour::Good => Some(32),
         Colour::Warn => Some(33),
         Colour::Bad => Some(31),
     };
-    let pad = " ".repeat(width.saturating_sub(cell.text.chars().count()));
     match code.filter(|_| colour) {
-        Some(code) => format!("\x1b[{code}m{}\x1b[0m{pad}", cell.text),
-        None => format!("{}{pad}", cell.text),
+        Some(code) => format!("\x1b[{code}m{}\x1b[0m", cell.text),
+        None => cell.text.clone(),
     }
 }
 
 /// Formats a table, preceded by an empty line. Returns nothing if the table has only its headings.
 fn aligned(rows: &[Vec<Cell>], colour: bool) -> String {
-    let [headings, _, ..] = rows else {
+    if rows.len() < 2 {
         return String::new();
-    };
-    let widest = |column: usize| {
-        let widths = rows.iter().map(|row| row[column].text.chars().count());
-        widths.max().unwrap_or(0)
-    };
-    let widths: Vec<_> = (0..headings.len()).map(widest).collect();
-    let mut out = "\n".to_owned();
-    for row in rows {
-        let cells = row.iter().zip(&widths);
-        let cells: Vec<_> = cells
-            .map(|(cell, width)| paint(cell, *width, colour))
-            .collect();
-        out.push_str(format!("  {}", cells.join("  ")).trim_end());
-        out.push('\n');
     }
-    readable(out)
+    let indented = |row: &Vec<Cell>| {
+        let cells = row.iter().map(|cell| paint(cell, colour));
+        Vec::from_iter([String::new()].into_iter().chain(cells))
+    };
+    let lines = table::lines(rows.iter().map(indented));
+    readable(format!("\n{}\n", lines.join("\n")))
 }
 
 /// Formats each cause as a paragraph, with each command on a line of its own.
@@ -111,7 +102,7 @@ fn steps(cause: &Cause, colour: bool) -> String {
         out += &format!("  on {}: {}\n", step.host, step.text);
         if let Some(loses) = &step.loses {
             let warning = cell(format!("THIS CAN LOSE {loses}"), Colour::Bad);
-            out += &format!("  {}\n", paint(&warning, 0, colour));
+            out += &format!("  {}\n", paint(&warning, colour));
         }
         out.extend(shown_command(step).map(|command| format!("    {command}\n")));
     }
@@ -127,7 +118,7 @@ fn headline(resource: &str, verdict: &Judgement, colour: bool) -> String {
     };
     format!(
         "{resource} is {}: {}\n",
-        paint(&state, 0, colour),
+        paint(&state, colour),
         verdict.summary
     )
 }
@@ -160,14 +151,14 @@ pub fn table(status: &Report, causes: &[Cause], colour: bool) -> String {
         status.resource,
         status.node,
         status.role,
-        paint(&health(status.health), 0, colour)
+        paint(&health(status.health), colour)
     );
     if !causes.is_empty() {
         out += &(paragraphs(causes, colour) + "\n");
     }
     for notice in status.notices_beside(causes) {
         let notice = cell(notice, Colour::Warn);
-        out.push_str(&format!("  {}\n", paint(&notice, 0, colour)));
+        out.push_str(&format!("  {}\n", paint(&notice, colour)));
     }
 
     let mut facts = Vec::new();

@@ -6,6 +6,7 @@ use std::fmt::Write;
 use repl_base::Failure;
 use repl_base::nodes::queries::ask_each;
 use repl_base::ui::output::{counted, print, readable, to_json};
+use repl_base::ui::table;
 use repl_base::ui::when::Clock;
 use repl_cluster::admin::points::{Entry, Listing, Mark, Offer, Period, entries};
 use repl_cluster::admin::{AdminError, ExitCode, SilenceKind};
@@ -176,15 +177,14 @@ fn node_lines(rows: &[Row], clock: &Clock) -> String {
 /// A mark's name ends its line, so that its width and its text direction affect no other column.
 fn mark_lines(rows: &[Row], clock: &Clock) -> String {
     let marks = marks(rows);
-    let Some(width) = marks.values().map(|nodes| nodes.join(",").len()).max() else {
+    if marks.is_empty() {
         return String::new();
-    };
-    let mut out = "\nmarks\n".to_owned();
-    for (mark, nodes) in marks {
-        let (time, nodes) = (clock.exact(UnixMs(mark.time_ms)), nodes.join(","));
-        let _ = writeln!(out, "  {time}  {nodes:width$}  {}", quoted(&mark.name));
     }
-    out
+    let lines = table::lines(marks.into_iter().map(|(mark, nodes)| {
+        let time = clock.exact(UnixMs(mark.time_ms));
+        [String::new(), time, nodes.join(","), quoted(&mark.name)]
+    }));
+    format!("\nmarks\n{}\n", lines.join("\n"))
 }
 
 fn hint(config: &Config, rows: &[Row]) -> String {
@@ -203,28 +203,24 @@ fn hint(config: &Config, rows: &[Row]) -> String {
 }
 
 fn point_lines(points: &[Entry], clock: &Clock) -> String {
-    let width = points
-        .iter()
-        .map(|point| point.record.len())
-        .max()
-        .unwrap_or(0);
-    let mut out = String::new();
-    for (index, point) in points.iter().enumerate() {
-        if point.follows_gap && index > 0 {
-            out.push_str("gap\n");
-        }
-        let time = clock.exact(UnixMs(point.time_ms));
+    let lines = table::lines(points.iter().map(|point| {
         let mark = point
             .mark
             .as_ref()
             .map(|name| format!("  {}", quoted(name)));
-        let _ = writeln!(
-            out,
-            "{time}  {:width$}  {}{}",
-            point.record,
-            point.ring,
-            mark.unwrap_or_default()
-        );
+        let rest = format!("{}{}", point.ring, mark.unwrap_or_default());
+        [
+            clock.exact(UnixMs(point.time_ms)),
+            point.record.clone(),
+            rest,
+        ]
+    }));
+    let mut out = String::new();
+    for (index, (point, line)) in points.iter().zip(lines).enumerate() {
+        if point.follows_gap && index > 0 {
+            out.push_str("gap\n");
+        }
+        let _ = writeln!(out, "{line}");
     }
     out
 }

@@ -69,7 +69,7 @@ fn verdict_and_causes(resource: &str, verdict: &Judgement, colour: bool) -> Stri
     let top = if verdict.health == Health::Down || verdict.is_split() || first.is(Code::NodeDown) {
         headline(resource, verdict, colour) + &fault
     } else {
-        let state = paint(&health(verdict.health), 0, colour);
+        let state = paint(&health(verdict.health), colour);
         // The summary counts on a standby whose difference does not prevent a start.
         let limit = if first.is(Code::OtherSettings) && verdict.has_successor {
             "apart from this difference: "

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use repl_base::system::paths::settings_text;
+use repl_base::text;
+use repl_base::ui::table;
 
 use crate::files::certbot::{self, Lineage};
 use crate::files::class::{self, Class, Site, is_below};
@@ -88,13 +90,8 @@ pub fn propose(site: Site<'_>, footprint: &Footprint, project_files: Vec<PathBuf
 
 /// Returns one line for each path.
 pub fn lines(proposal: &Proposal) -> String {
-    let width = proposal
-        .keys()
-        .map(|path| path.as_os_str().len())
-        .max()
-        .unwrap_or(0);
-    let line = |(path, kind): (&PathBuf, _)| {
-        repl_base::text::line(format!("  {:width$}  {kind}", path.display()).trim_end()) + "\n"
-    };
-    proposal.iter().map(line).collect()
+    let row =
+        |(path, kind): (&PathBuf, _)| [String::new(), text::line(path.display()), text::line(kind)];
+    let lines = table::lines(proposal.iter().map(row));
+    lines.into_iter().map(|line| line + "\n").collect()
 }
