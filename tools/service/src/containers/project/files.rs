@@ -62,6 +62,8 @@ pub(in super::super) struct Sources {
     pub(in super::super) paths: BTreeSet<PathBuf>,
     outlines: Vec<(PathBuf, Outline)>,
     has_unread: bool,
+    /// A warning for each file that is not valid YAML.
+    invalid: Vec<String>,
 }
 
 /// How the files list a service.
@@ -130,9 +132,21 @@ impl Sources {
             if !found.paths.insert(file.clone()) {
                 continue;
             }
+            let outline = match Outline::parse(&text) {
+                Ok(outline) => outline,
+                Err(line) => {
+                    found.has_unread = true;
+                    found.invalid.push(format!(
+                        "{} cannot be read as YAML, so the files that it names are unknown: \
+                         correct its line {line}",
+                        repl_base::text::line(file.display())
+                    ));
+                    continue;
+                }
+            };
             // Another account must not choose which of root's files are carried.
             let is_roots = is_of_root(&file);
-            let (outline, base) = (Outline::parse(&text), file.parent().unwrap_or(dir));
+            let base = file.parent().unwrap_or(dir);
             let named = |is_at: fn(&[&str]) -> bool| {
                 let paths = outline.words(is_at).map(|name| joined(base, name));
                 Vec::from_iter(paths.filter(|path| is_roots || path.starts_with(dir)))
@@ -164,9 +178,7 @@ impl Sources {
         } else if has(&|keys| keys == ["services", service]) {
             return Listing::Plain;
         }
-        let is_complete = !self.has_unread
-            && has(&|keys| matches!(keys, ["services", _]))
-            && !has(&|keys| keys == ["services", "<<"]);
+        let is_complete = !self.has_unread && has(&|keys| matches!(keys, ["services", _]));
         if is_complete {
             Listing::Absent
         } else {
@@ -213,14 +225,16 @@ impl Sources {
     }
 }
 
-/// Describes the hooks in the Compose files of the service's containers. No unit runs them.
+/// Describes the hooks in the Compose files of the service's containers, which no unit runs, and
+/// the files that are not valid YAML.
 pub fn skipped_hooks(service: &ServiceConfig) -> Result<Vec<Problem>, Problem> {
     let all =
         of_engines(&service.units).map_err(|why| Problem::unchecked("the Compose files", why))?;
     let hooks: BTreeSet<_> = all
         .iter()
         .filter(|container| container.is_among(&service.units))
-        .filter_map(|container| Sources::of(container).skipped_hook())
+        .map(Sources::of)
+        .flat_map(|sources| sources.skipped_hook().into_iter().chain(sources.invalid))
         .collect();
     Ok(repl_check::warnings(Code::RiskyHost, hooks))
 }
@@ -354,6 +368,10 @@ mod tests {
             Vec::from_iter(&Sources::of(&container).paths),
             [&file, &inside]
         );
+        fs::write(&file, "services:\n sip: a: b").unwrap();
+        let sources = Sources::of(&container);
+        assert!(sources.invalid[0].ends_with("line 2") && sources.paths.contains(&file));
+        assert_eq!(sources.listing("sip"), Listing::Unknown);
         fs::remove_file(&file).unwrap();
         assert_eq!(Sources::of(&container).listing("sip"), Listing::Unknown);
     }
@@ -377,7 +395,7 @@ mod tests {
             ("services:\n pre_start:\n  image: x", None),
         ] {
             let sources = Sources {
-                outlines: vec![("c.yml".into(), Outline::parse(text))],
+                outlines: vec![("c.yml".into(), Outline::parse(text).unwrap())],
                 ..Sources::default()
             };
             match (sources.only_for_compose(), words) {
