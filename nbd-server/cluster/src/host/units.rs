@@ -30,9 +30,7 @@ pub(crate) fn with_members(listed: &[String]) -> Result<ServiceUnits, String> {
 /// Returns the file that a shell would run for a name or an absolute path.
 #[must_use]
 pub fn find_program(name: &str) -> Option<PathBuf> {
-    let dirs = std::env::var_os("PATH").unwrap_or_default();
-    let mut files = std::env::split_paths(&dirs).map(|dir| dir.join(name));
-    files.find(|file| file.is_file())
+    which::which(name).ok()
 }
 
 /// The server of a unit.
@@ -72,7 +70,7 @@ mod tests {
     fn the_program_of_a_unit_is_the_target_of_its_link() {
         let dir = tempfile::tempdir().unwrap();
         let [link, file] = ["mysqld", "mariadbd"].map(|name| dir.path().join(name));
-        std::fs::write(&file, "").unwrap();
+        std::fs::copy("/bin/sh", &file).unwrap();
         std::os::unix::fs::symlink(&file, &link).unwrap();
         let shown = format!(
             "ExecStart={{ path={} ; argv[]=x --path=y ; pid=0 }}",

@@ -3,8 +3,6 @@
 use std::cell::RefCell;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -13,6 +11,7 @@ use repl_cluster::config::{Config, Node};
 use repl_cluster::host::packages::how_to_install;
 use repl_cluster::host::runner::{Runner, file_with};
 use repl_cluster::host::shell::quoted;
+use repl_cluster::host::units::find_program;
 
 use crate::Failure;
 
@@ -146,15 +145,8 @@ pub fn wait_until(limit: Duration, is_done: impl FnMut() -> bool) {
     poll(limit, PAUSE, is_done, |is_done| *is_done);
 }
 
-fn is_in(dir: &Path, program: &str) -> bool {
-    let file = std::fs::metadata(dir.join(program));
-    file.is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
-}
-
 pub fn is_in_path(program: &str) -> bool {
-    // The C library searches these directories if there is no PATH.
-    let path = std::env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
-    std::env::split_paths(&path).any(|dir| is_in(&dir, program))
+    find_program(program).is_some()
 }
 
 /// Returns a message that explains how to get a program that is not in `PATH`.
@@ -163,7 +155,7 @@ pub fn missing(program: &str) -> String {
     text.extend(how_to_install(program).map(|step| format!(": {step}")));
     // cron and plain `su` leave these directories out.
     let mut dirs = ["/usr/sbin", "/sbin"].into_iter();
-    if let Some(dir) = dirs.find(|dir| is_in(Path::new(dir), program)) {
+    if let Some(dir) = dirs.find(|dir| find_program(&format!("{dir}/{program}")).is_some()) {
         text += &format!(", or add {dir} to PATH");
     }
     text
@@ -179,6 +171,7 @@ pub fn require(programs: &[&str]) -> Result<(), Failure> {
 mod tests {
     use std::io::Read;
     use std::os::fd::AsRawFd;
+    use std::os::unix::fs::PermissionsExt;
 
     use super::*;
 
@@ -202,16 +195,17 @@ mod tests {
     }
 
     #[test]
-    fn a_program_is_a_file_that_somebody_may_run() {
+    fn a_program_is_a_file_that_this_user_may_run() {
         let dir = tempfile::tempdir().unwrap();
+        let is_found = |name| is_in_path(dir.path().join(name).to_str().unwrap());
         let file = std::fs::File::create(dir.path().join("file")).unwrap();
-        for (mode, is_program) in [(0o666, false), (0o700, true), (0o601, true)] {
+        for (mode, is_program) in [(0o666, false), (0o700, true)] {
             file.set_permissions(PermissionsExt::from_mode(mode))
                 .unwrap();
-            assert_eq!(is_in(dir.path(), "file"), is_program, "{mode:o}");
+            assert_eq!(is_found("file"), is_program, "{mode:o}");
         }
         std::fs::create_dir(dir.path().join("dir")).unwrap();
-        assert!(!is_in(dir.path(), "dir") && !is_in(dir.path(), "missing"));
+        assert!(!is_found("dir") && !is_found("missing"));
     }
 
     #[test]
