@@ -92,7 +92,8 @@ impl Unit {
             if value.is_empty() {
                 list.clear();
             }
-            list.extend(words(value));
+            // Like systemd, this keeps the words before a quote that is not closed.
+            list.extend(shlex::Shlex::new(value));
         }
         list
     }
@@ -130,33 +131,16 @@ fn expand(value: &str, instance: &str) -> String {
     value.split("%%").map(replace).collect::<Vec<_>>().join("%")
 }
 
-/// Splits at blanks outside of quotes.
-fn words(value: &str) -> Vec<String> {
-    let mut words = vec![String::new()];
-    let mut quote = None;
-    for c in value.chars() {
-        match (quote, c) {
-            (None, '"' | '\'') => quote = Some(c),
-            (Some(open), _) if open == c => quote = None,
-            (None, ' ' | '\t') => words.push(String::new()),
-            _ => words.last_mut().expect("never empty").push(c),
-        }
-    }
-    words.retain(|word| !word.is_empty());
-    words
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn specifiers_and_quotes_are_read_as_in_systemd() {
+    fn specifiers_are_read_as_in_systemd() {
         assert_eq!(
             expand("%i %I %t %S %E %%i", "a-b"),
             "a-b a/b /run /var/lib /etc %i"
         );
-        assert_eq!(words("a  'b \"c'\t\"d e\""), ["a", "b \"c", "d e"]);
     }
 
     #[test]
@@ -166,7 +150,7 @@ mod tests {
             ("etc/repld@.service", "[Service]\nA=template"),
             (
                 "lib/repld@pbx.service",
-                "\u{feff}[Service]\nA = own\n[Install]\nA=section",
+                "\u{feff}[Service]\nA = 'own \"a'\t\"b c\" 'open\n[Install]\nA=section",
             ),
             (
                 "etc/repld@.service.d/2.conf",
@@ -184,6 +168,9 @@ mod tests {
             "repld@pbx.service",
         )
         .unwrap();
-        assert_eq!(unit.list("A"), ["own", "earlier", "etc", "continued"]);
+        assert_eq!(
+            unit.list("A"),
+            ["own \"a", "b c", "earlier", "etc", "continued"]
+        );
     }
 }
