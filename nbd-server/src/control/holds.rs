@@ -128,7 +128,7 @@ impl Holds {
         Self {
             cx: Rc::clone(cx),
             jobs: RefCell::new(jobs),
-            id: Cell::new(HoldId(getrandom::u64().unwrap_or_else(|_| now_s() << 20))),
+            id: Cell::new(HoldId(fastrand::u64(..))),
             resumes: Cell::new(0),
             path,
             saved: Mutex::new(saved),

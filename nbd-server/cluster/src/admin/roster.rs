@@ -45,10 +45,12 @@ impl Roster {
     /// Encodes the line that follows an encrypted hello to `repl-witness`. Only a running `repld`
     /// sends a roster: a tool may have read a config file that is not in use yet.
     pub fn line(roster: Option<&Self>) -> Vec<u8> {
-        static OWN: LazyLock<Option<u64>> = LazyLock::new(|| getrandom::u64().ok());
+        static OWN: LazyLock<u64> = LazyLock::new(|| {
+            getrandom::u64().expect("repld does not start without random numbers")
+        });
         let greeting = roster.map(|roster| Greeting {
             roster: roster.clone(),
-            process: OWN.map(ProcessTag),
+            process: Some(ProcessTag(*OWN)),
         });
         super::to_line(&greeting).expect("eight names fit into a line")
     }
