@@ -7,6 +7,7 @@ mod all;
 mod can_stop;
 mod confirm;
 mod help;
+mod helpers;
 mod lost_points;
 mod managed;
 mod requests;
@@ -78,8 +79,7 @@ Exit codes:
 /// Runs `replctl` with these arguments, prints any error, and returns the exit code.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     let args: Vec<_> = args.into_iter().collect();
-    let helper = attach::helper::run_if_named(&args).or_else(|| attach::read_if_asked(&args));
-    if let Some(code) = helper.or_else(failover::run_helper_if_asked) {
+    if let Some(code) = attach::helper::run_if_named(&args).or_else(|| helpers::run(&args)) {
         return code;
     }
     let cli = match repl_base::ui::help::parse::<Cli>(command(), &args) {

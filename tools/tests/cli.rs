@@ -502,7 +502,7 @@ fn the_reader_of_a_probe_copies_one_chunk_and_blames_no_missing_device() {
     let dir = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let file = dir.path().join("-a b");
     let read = |chunk| {
-        let output = replctl(&["--read-device", file.to_str().unwrap(), chunk]);
+        let output = replctl(&["read-device", file.to_str().unwrap(), chunk]);
         (output.status.code(), output.stdout)
     };
     assert_eq!(read("0"), (Some(1), Vec::new()));

@@ -144,7 +144,7 @@ fn a_volume_that_blkid_cannot_read_is_not_formatted() {
     for (read, blkid, is_formatted) in [(0, ":", true), (74, ":", false), (0, "echo denied", false)]
     {
         let script = format!(
-            "replctl() {{ [ $1 != --read-device ] || return {read}; }}
+            "replctl() {{ [ $1 != read-device ] || return {read}; }}
              mkfs.ext4() {{ echo made; exit 1; }}; blkid() {{ {blkid} >&2; return 2; }}
              . pbx/setup"
         );

@@ -208,7 +208,7 @@ does 0 pbx-a attach data "$T/disk"
 say "a device that waits for the majority is attached"
 kill9 pbx-a
 dd if="$T/disk" of=/dev/null bs=4096 count=1 status=none || die "nothing of it is cached: this shows nothing"
-read_fails() { "$bin/replctl" --read-device "$T/disk" 100 > /dev/null; [ $? = 74 ]; }
+read_fails() { "$bin/replctl" read-device "$T/disk" 100 > /dev/null; [ $? = 74 ]; }
 wait_for 10 "the reader reports the device's error" read_fails
 does 1 pbx-a attach --check data "$T/disk"
 does 1 pbx-a attach data "$T/disk"

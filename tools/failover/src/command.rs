@@ -76,9 +76,9 @@ impl RunningCommand {
         let mut child = Command::new("/proc/self/exe")
             .arg0(OsStr::from_bytes(SUBREAPER_NAME.to_bytes()))
             .args(ARGUMENTS)
+            .arg(program)
             .envs(environment.iter().map(|(name, value)| (name, value)))
             .env_remove(STATE)
-            .env(subreaper::PROGRAM, program)
             .stdin(OwnedFd::from(theirs))
             .process_group(0)
             .spawn()?;
@@ -181,23 +181,31 @@ impl Drop for RunningCommand {
     }
 }
 
-/// The subreaper's arguments. In unit tests this program is the test harness, which needs the name
-/// of the test that runs the subreaper.
+/// The subreaper's arguments before the command. In unit tests this program is the test harness,
+/// which needs the name of the test that runs the subreaper.
 const ARGUMENTS: &[&str] = if cfg!(test) {
     &[
         "--quiet",
-        "only_a_process_that_is_asked_to_becomes_a_subreaper",
+        "--exact",
+        "command::only_a_process_that_is_asked_to_becomes_a_subreaper",
+        "--",
     ]
 } else {
-    &[]
+    &["supervise-command"]
 };
 
 /// Also the entry point of the subreapers that other unit tests start.
 #[cfg(test)]
 #[test]
 fn only_a_process_that_is_asked_to_becomes_a_subreaper() {
-    match subreaper::run_if_asked() {
-        Some(code) => std::process::exit(code.into()),
+    let is_asked = |name| name == OsStr::from_bytes(SUBREAPER_NAME.to_bytes());
+    let mut args = std::env::args_os();
+    match args
+        .next()
+        .is_some_and(is_asked)
+        .then(|| args.next_back().unwrap())
+    {
+        Some(program) => std::process::exit(subreaper::run_subreaper(&program).into()),
         None => assert_eq!(
             prctl::get_name().map(|name| *name == *SUBREAPER_NAME),
             Ok(false)

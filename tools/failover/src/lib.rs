@@ -53,12 +53,12 @@ use supervisor::Moment;
 
 pub use control::Running;
 pub use declared::{
-    awaits_next_start, count_calls, is_set_up, missing_links, obstacles, probe_fault,
-    update_drop_ins, watchers,
+    awaits_next_start, count_calls, is_set_up, missing_links, obstacles, probe_fault, run_gate,
+    run_hook, update_drop_ins, watchers,
 };
 use driver::Driver;
-pub use managed::run_helper_if_asked;
-pub use network::{announce, interfaces, source};
+pub use network::{announce, interfaces, run_guard, source};
+pub use subreaper::run_subreaper;
 
 /// The interval of the main loop while it awaits a step that sends no event.
 const TICK: Duration = Duration::from_millis(25);

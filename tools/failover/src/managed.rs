@@ -12,9 +12,8 @@ use repl_cluster::config::{Config, Failover, Node};
 use repl_service::Clock;
 use supervisor::{Action, End, Exposure, Moment, ObservedService, Run};
 
-use super::declared::{self, DeclaredService};
+use super::declared::DeclaredService;
 use super::service::{Passed, Service};
-use super::subreaper;
 
 /// The service that `auto-failover` runs.
 pub(super) struct Managed {
@@ -197,10 +196,4 @@ fn act_scripted(service: &mut Service, action: &Action) -> Result<(), String> {
         _ => unreachable!("{action:?} applies only to [service]"),
     }
     Ok(())
-}
-
-/// Runs one of the processes that `auto-failover` relies on, if this one was started as such.
-/// Returns its exit code.
-pub fn run_helper_if_asked() -> Option<u8> {
-    subreaper::run_if_asked().or_else(declared::run_helper_if_asked)
 }

@@ -30,6 +30,7 @@ use repl_service::{Clock, groups, processes, say};
 use supervisor::Moment;
 
 use changes::Changes;
+pub use guard::run_guard;
 use guard::{Guard, Order, Stage};
 use worker::Worker;
 
@@ -263,11 +264,6 @@ impl Drop for Network {
             self.guard.release();
         }
     }
-}
-
-/// Runs the guard if this process was started as one, and returns its exit code.
-pub(super) fn run_guard_if_asked() -> Option<u8> {
-    guard::run_if_asked()
 }
 
 /// The queue of [`log`]. Its first use starts the thread that prints it.

@@ -4,8 +4,7 @@
 //! its descendants. It kills all of them when the command exits, and when `auto-failover` closes
 //! the socket on its standard input or dies.
 //!
-//! The subreaper is `replctl` itself, started with [`PROGRAM`] in its environment.
-//! [`super::command`] is the other end of the socket.
+//! The subreaper is `replctl supervise-command`. [`super::command`] is the other end of the socket.
 
 use std::ffi::OsStr;
 use std::io::{self, Read, Write};
@@ -28,8 +27,6 @@ use repl_volume::attach::flush;
 
 /// The subreaper's process name once it has killed the command, and only waits for its processes.
 const REAPER_NAME: &std::ffi::CStr = c"repl-reaper";
-/// The environment variable with the command to run.
-pub(super) const PROGRAM: &str = "REPLICATOR_SUPERVISOR_PROGRAM";
 /// The control byte that makes the subreaper send SIGTERM to the command's process group.
 pub(super) const STOP: u8 = b's';
 /// The first line of the report if the command runs; any other line is an error. The second line
@@ -41,25 +38,24 @@ const CHECK_MS: u16 = 1000;
 /// The limit of a flush. `auto-failover` ends it earlier, when the time to stop is over.
 const FLUSH_LIMIT: Duration = Duration::from_secs(3600);
 
-/// Runs the subreaper if this process was started as one, and returns its exit code.
-pub(crate) fn run_if_asked() -> Option<u8> {
-    let program = std::env::var_os(PROGRAM)?;
+/// Runs the subreaper of `program`, and returns its exit code.
+pub fn run_subreaper(program: &OsStr) -> u8 {
     let Ok(socket) = io::stdin().as_fd().try_clone_to_owned() else {
-        return Some(1);
+        return 1;
     };
     let mut socket = UnixStream::from(socket);
     // A report can only fail when auto-failover is gone, and `watch` notices that.
-    match Subreaper::start(&program) {
+    match Subreaper::start(program) {
         Ok(mut subreaper) => {
             let _ = writeln!(socket, "{STARTED}");
             subreaper.watch(&mut socket);
             let _ = writeln!(socket, "{}", subreaper.kill_all());
             while waitpid(None, None).is_ok() {}
-            Some(0)
+            0
         }
         Err(error) => {
             let _ = writeln!(socket, "{error}");
-            Some(1)
+            1
         }
     }
 }
@@ -80,7 +76,7 @@ impl Subreaper {
         exits.set_nonblocking(true)?;
         signal_hook::low_level::pipe::register(signal_hook::consts::SIGCHLD, writer)?;
         let mut command = Command::new(program);
-        command.env_remove(PROGRAM).stdin(Stdio::null());
+        command.stdin(Stdio::null());
         Ok(Self {
             command: command.process_group(0).spawn()?,
             exits,

@@ -1,8 +1,8 @@
 //! Keeps the service's units from starting on a host's own, outdated files.
 //!
 //! Package upgrades, cron jobs and boots start units on any host. So each service unit gets a
-//! drop-in whose `ExecCondition=` runs this program, before any command of the unit itself. The
-//! drop-ins are in `/etc`, because they must work before `auto-failover` has started.
+//! drop-in whose `ExecCondition=` runs `replctl gate-unit`, before any command of the unit itself.
+//! The drop-ins are in `/etc`, because they must work before `auto-failover` has started.
 //!
 //! The same program attaches the packet filter to the starting unit. Sockets and the members of the
 //! listed units get a drop-in only for that.
@@ -21,10 +21,6 @@ use repl_service::record::Record;
 use repl_service::{containers, filter, groups, say, units};
 
 use super::{recovery, storage};
-
-/// The environment variable with the unit that is starting. The arguments are the config file and
-/// `run_dir`. Drop-ins outlive an upgrade, so this form must stay.
-const UNIT: &str = "REPLICATOR_GATE_UNIT";
 
 /// The exit codes of a condition that fail a start, and that skip it silently.
 const FAIL: u8 = 255;
@@ -175,44 +171,42 @@ fn starter_drop_in(unit: &str, command: [&Path; 3]) -> String {
 /// Returns the command that asks the gate. Without the package, it has no effect.
 fn condition(unit: &str, command: [&Path; 3], refusal: u8) -> String {
     let [program, config, run_dir] = command.map(|path| quoted(&path.to_string_lossy()));
-    let variable = quoted(&format!("{UNIT}={unit}"));
+    let unit = quoted(unit);
     format!(
-        "+/bin/sh -c '[ ! -e \"$$2\" ] || env \"$$@\" || exit {refusal}' sh {variable} {program} \
+        "+/bin/sh -c '[ ! -e \"$$1\" ] || \"$$@\" || exit {refusal}' sh {program} gate-unit {unit} \
          {config} {run_dir}"
     )
 }
 
-/// Decides about the start of a unit if a drop-in has run this process, and returns the exit code.
-pub(super) fn run_if_asked() -> Option<u8> {
-    let unit = std::env::var(UNIT).ok()?;
-    let mut paths = std::env::args_os().skip(1).map(PathBuf::from);
-    let (file, run_dir) = (paths.next()?, paths.next()?);
+/// Decides about the start of a unit, and returns the exit code. `file` is the config. Drop-ins
+/// outlive an update, so these arguments must stay.
+pub fn run_gate(unit: &str, file: &Path, run_dir: &Path) -> u8 {
     let is_mounted = |record: Record| record.is_ready && storage::fault(&record) == Ok(None);
     // A config with a typing error, or on a disk that is still locked, must not open the gate.
-    let is_listed = || match Config::load(&file) {
+    let is_listed = || match Config::load(file) {
         Ok(config) => config
             .service
-            .is_some_and(|service| service.units.contains(&unit)),
+            .is_some_and(|service| service.units.iter().any(|listed| listed == unit)),
         Err(_) => {
-            file.exists() || repl_cluster::node::mounts::unmounted_above(&file, &file).is_some()
+            file.exists() || repl_cluster::node::mounts::unmounted_above(file, file).is_some()
         }
     };
-    if Record::load(&run_dir).is_ok_and(|run| run.is_some_and(is_mounted))
+    if Record::load(run_dir).is_ok_and(|run| run.is_some_and(is_mounted))
         || unit.ends_with(".socket")
         || !is_listed()
     {
-        filter::prepare_own_unit(&run_dir);
-        containers::unit::note_node(&unit, &run_dir);
-        return Some(0);
+        filter::prepare_own_unit(run_dir);
+        containers::unit::note_node(unit, run_dir);
+        return 0;
     }
     log_for(
-        &unit,
+        unit,
         &format!(
             "{unit} may not start here: its files are on the replicated disk, which is not mounted on \
          this host. auto-failover starts it on the Primary; run replctl status --all to see where"
         ),
     );
-    Some(1)
+    1
 }
 
 /// Puts a line into the unit's journal, also if the unit discards its output or sends it to a file.

@@ -36,7 +36,7 @@ use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::config::{Config, Node};
 use repl_service::audit::watch::Watch;
 use repl_service::record::Record;
-use repl_service::{Clock, containers, say, units};
+use repl_service::{Clock, say, units};
 use supervisor::{Action, Cleanup, End, Exposure, Moment, ObservedService, Silence};
 
 use super::service::Passed;
@@ -48,10 +48,12 @@ use exchange::{Exchange, Order};
 use files::Files;
 pub use files::is_set_up;
 pub use gate::install as update_drop_ins;
+pub use gate::run_gate;
 use offer::OfferWatch;
 use readiness::Readiness;
 pub use readiness::{missing_links, obstacles};
 use recovery::Continuity;
+pub use recovery::hooks::run_hook;
 use run::Run;
 
 /// The declared service on this host.
@@ -368,12 +370,4 @@ pub fn probe_fault(node: &Node, new: &ServiceConfig) -> Option<String> {
             Some(why)
         }
     }
-}
-
-/// Runs the guard, the gate, a hook or a container if this process was started for that. Returns its exit code.
-pub(super) fn run_helper_if_asked() -> Option<u8> {
-    network::run_guard_if_asked()
-        .or_else(gate::run_if_asked)
-        .or_else(recovery::hooks::run_if_asked)
-        .or_else(containers::unit::run_if_asked)
 }

@@ -33,9 +33,9 @@ use serde::{Deserialize, Serialize};
 use supervisor::Moment;
 
 use super::{Shared, addresses, log};
-pub(super) use process::run_if_asked;
+pub use process::run_guard;
 
-/// The environment variable that makes this program the guard. It names the admin socket.
+/// The environment variable with the admin socket. Guards of all versions find each other by it.
 const ADMIN_SOCKET: &str = "REPLICATOR_GUARD_ADMIN_SOCKET";
 /// The environment variable with the guard's answer.
 const TOKEN: &str = "REPLICATOR_GUARD_TOKEN";
@@ -264,6 +264,7 @@ fn run(admin_socket: &Path, token: &str, has_scope: bool, ask: &dyn Fn()) {
     priority::raise_thread();
     let program = processes::own_program();
     let has_run = |command: &mut Command| {
+        command.arg("guard-service");
         command.env(ADMIN_SOCKET, admin_socket).env(TOKEN, token);
         command.envs(is_unit().then_some((OF_UNIT, "1")));
         command.current_dir("/").process_group(0);

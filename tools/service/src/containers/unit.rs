@@ -19,8 +19,6 @@ use super::{Container, DOCKER_UNIT, Engine, Name, Project, id_in, project};
 use crate::pidfd::Process;
 use crate::{filter, groups, say};
 
-/// The environment variable with the unit's name.
-const UNIT: &str = "REPLICATOR_CONTAINER_UNIT";
 /// Has a file for each unit, with one control group on each line.
 pub(super) const GROUPS_DIR: &str = "/run/replicator-containers";
 /// How long a start is repeated. Many containers exit until their database is ready, and another
@@ -112,13 +110,12 @@ fn default_groups(engine: Engine) -> [(&'static str, &'static str, &'static str)
     }
 }
 
-/// Runs a container or a project if its unit has started this process, and returns the exit code.
-pub fn run_if_asked() -> Option<u8> {
-    let unit = std::env::var(UNIT).ok()?;
+/// Runs the container or the project of a unit, and returns the exit code.
+pub fn main(unit: &str) -> u8 {
     let flag = repl_base::system::signals::termination_flag().map_err(|error| error.to_string());
     let result = flag.and_then(|flag| {
         let must_stop = || flag.load(Ordering::Relaxed);
-        match (Name::of_unit(&unit), Project::of_unit(&unit)) {
+        match (Name::of_unit(unit), Project::of_unit(unit)) {
             (Some(name), _) => run(&name, &must_stop),
             (_, Some(project)) => project::unit::run(&project, &must_stop),
             _ => Err(format!(
@@ -126,7 +123,7 @@ pub fn run_if_asked() -> Option<u8> {
             )),
         }
     });
-    Some(result.inspect_err(|why| say(why)).is_err().into())
+    result.inspect_err(|why| say(why)).is_err().into()
 }
 
 fn run(name: &Name, must_stop: &dyn Fn() -> bool) -> Result<(), String> {

@@ -83,7 +83,7 @@ pub use devices::{
 pub use growth::{check_growable, follow_resize};
 pub use holder::{HoldArgs, hold};
 pub use last_users::await_last_users;
-pub use probe::reader::read_if_asked;
+pub use probe::reader::read_device;
 
 const BLOCK_BYTES_DEFAULT: u32 = 4096;
 /// The pause between attempts.

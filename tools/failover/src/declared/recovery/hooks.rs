@@ -1,7 +1,7 @@
 //! The commands that FreeSWITCH's unit runs around each start and stop. None can fail the unit,
 //! because new calls matter more than stored ones.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
@@ -20,9 +20,6 @@ use supervisor::Moment;
 use super::Brief;
 use super::follow::Start;
 
-/// The environment variable with the hook's name. The argument is `run_dir`. Drop-ins outlive an
-/// upgrade, so this form must stay.
-const HOOK: &str = "REPLICATOR_FREESWITCH_HOOK";
 /// A unit without `-ncwait` counts as started before the server has loaded its modules.
 const CONSOLE_WAIT: Duration = Duration::from_secs(15);
 /// The calls go on meanwhile, but a failed service has only 5 s for its stop.
@@ -35,7 +32,8 @@ const PRIORITY_CAP: &str = "CPUSchedulingPolicy=other\nLimitRTPRIO=1\n\
 /// Returns the lines for `[Service]` in the unit's drop-in.
 pub(crate) fn drop_in(program: &Path, run_dir: &Path, recovers_calls: bool) -> String {
     let [program, run_dir] = [program, run_dir].map(|path| quoted(&path.to_string_lossy()));
-    let line = |key, hook| format!("{key}=-+/usr/bin/env {HOOK}={hook} {program} {run_dir}\n");
+    let line =
+        |key, hook| format!("{key}=-+/usr/bin/env {program} freeswitch-hook {hook} {run_dir}\n");
     let mut text = line("ExecStartPre", "prepare") + PRIORITY_CAP;
     if recovers_calls {
         // Another stop command would hang up first. SIGTERM is a clean stop too.
@@ -45,17 +43,15 @@ pub(crate) fn drop_in(program: &Path, run_dir: &Path, recovers_calls: bool) -> S
     text
 }
 
-/// Runs a hook if the unit has started this process for that, and returns the exit code.
-pub(crate) fn run_if_asked() -> Option<u8> {
-    let hook = std::env::var(HOOK).ok()?;
-    let run_dir = PathBuf::from(std::env::args_os().nth(1)?);
-    let results = match (hook.as_str(), Brief::load(&run_dir)) {
+/// Runs a hook, and returns the exit code. Drop-ins outlive an update, so these arguments must stay.
+pub fn run_hook(hook: &str, run_dir: &Path) -> u8 {
+    let results = match (hook, Brief::load(run_dir)) {
         ("prepare", Some(brief)) => vec![
             update_settings(&brief),
-            prepare_store(&brief, &run_dir),
+            prepare_store(&brief, run_dir),
             take_host_name(),
         ],
-        ("recover", Some(brief)) => vec![recover(&brief, &run_dir)],
+        ("recover", Some(brief)) => vec![recover(&brief, run_dir)],
         ("leave", Some(brief)) => vec![leave(&brief)],
         ("ended", Some(_)) => vec![forget_ended_calls()],
         _ => Vec::new(),
@@ -63,7 +59,7 @@ pub(crate) fn run_if_asked() -> Option<u8> {
     for why in results.into_iter().filter_map(Result::err) {
         say(&format!("warning: {why}"));
     }
-    Some(0)
+    0
 }
 
 /// Follows the config, which may have changed, or may be newer than restored files.

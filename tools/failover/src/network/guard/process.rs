@@ -47,11 +47,14 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 const NEWS_LIMIT_MS: u16 = 10_000;
 const ORDER_BYTES_MAX: usize = 64 << 10;
 
-/// Runs the guard if this process was started as one, and returns its exit code.
-pub(in super::super) fn run_if_asked() -> Option<u8> {
-    let result = serve(Path::new(&std::env::var_os(ADMIN_SOCKET)?));
+/// Runs the guard, as `replctl guard-service`, and returns its exit code.
+pub fn run_guard() -> u8 {
+    let result = match std::env::var_os(ADMIN_SOCKET) {
+        Some(admin_socket) => serve(admin_socket.as_ref()),
+        None => Err(io::Error::other("only auto-failover can start it")),
+    };
     let failed = result.inspect_err(|error| say(&format!("the guard has failed: {error}")));
-    Some(failed.is_err().into())
+    failed.is_err().into()
 }
 
 fn serve(admin_socket: &Path) -> io::Result<()> {

@@ -1,8 +1,7 @@
-//! The child process of a probe: `replctl --read-device PATH CHUNK` copies one chunk to stdout.
+//! The child process of a probe: `replctl read-device PATH CHUNK` copies one chunk to stdout.
 //!
 //! The shell agents run it too.
 
-use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -11,8 +10,6 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use nix::libc;
-
-const OPTION: &str = "--read-device";
 
 /// The size of one read. It is a multiple of every block size, and covers a file system's
 /// superblock.
@@ -30,19 +27,14 @@ struct Chunk([u8; BYTES]);
 /// Returns the command that reads chunk `number`, also after an update has replaced this program.
 pub(super) fn command(path: &Path, number: u64) -> Command {
     let mut command = Command::new("/proc/self/exe");
-    command.arg0("replctl").arg(OPTION).arg(path);
+    command.arg0("replctl").arg("read-device").arg(path);
     command.arg(number.to_string()).stderr(Stdio::null());
     command
 }
 
-/// Runs the reader and returns its exit code, if these are its arguments. Call this before the
-/// command line is parsed, which would use up a part of the probe's time.
-pub fn read_if_asked(args: &[OsString]) -> Option<u8> {
-    let [_, option, path, number] = args else {
-        return None;
-    };
-    let number = number.to_str().filter(|_| option == OPTION)?.parse().ok()?;
-    Some(copy(path.as_ref(), number).err().unwrap_or(0))
+/// Runs the reader, and returns its exit code.
+pub fn read_device(path: &Path, number: u64) -> u8 {
+    copy(path, number).err().unwrap_or(0)
 }
 
 fn copy(path: &Path, number: u64) -> Result<(), u8> {
