@@ -4,13 +4,13 @@
 #   pack.sh [--list | PACK...]   all packs, or only these
 #
 #   PACKS=DIRECTORY   gets the files PACK.tar.xz; without it, they are not kept
-#   RELEASED=COMMIT   the version; the default is the last release
+#   RELEASED=COMMIT   the version; the default is the last release. An older one has only the pack "leased"
 #
 # The pack of a cluster has each node's data directory, and in images/ the volumes as the client wrote
 # them: at each mark, and in "last" at the end. The secrets in the packs protect nothing.
 . "$(dirname "$0")/../lib.sh"
 . "$here/release/released-build.sh"
-packs=(killed adopted witness protected)
+packs=(killed leased adopted witness protected)
 check_names "${packs[*]}" "$@"
 /usr/bin/python3 -c 'import nbd' 2> /dev/null || skip "no python3-libnbd"
 need xz
@@ -109,6 +109,34 @@ killed() {
         ! cmp -s "$T/images/last/db" "$T/$n/data/db.img" || die "$n has applied its last records; try again"
     done
     pack_cluster killed
+}
+
+# Three nodes, with all that their version can store: from feature level 2 on a write lease of
+# recordings, and from level 5 on a mark. The journals end with records that no store has.
+leased() {
+    local level
+    level=$(released_level)
+    scratch && make_images
+    ((level >= 5)) || undo=
+    MORE_CONFIG=$undo cluster 16MiB "${volumes[@]}"
+    serve pbx-a
+    change write db 0 60
+    change write recordings 1000 30
+    write_back
+    change trim db 10 20
+    ((level < 5)) || mark trimmed
+    change write db 20 20
+    write_back
+    change write db 50 20
+    change write recordings 0 3
+    ((level < 2)) || /usr/bin/python3 -c '
+import socket, sys
+admin = socket.socket(socket.AF_UNIX)
+admin.connect(sys.argv[1])
+admin.sendall(b"""{"verb":"take-lease","volume":"recordings","take_over":false,"timeout_ms":60000}\n""")
+sys.exit("export" not in admin.makefile().readline())' "$T/pbx-a/run/admin.sock" || die "no write lease"
+    kill_all
+    pack_cluster leased
 }
 
 # Images that pbx-a has adopted, and that were never verified. The nodes have stopped cleanly.

@@ -1,23 +1,37 @@
-//! The clusters that `integration/real/release/pack.sh` has packed with each release since 0.7.0
-//! open with all their data. `repl_testing::released` opens the pack of the protected hosts.
+//! The clusters that `integration/real/release/pack.sh` has packed with each release open with all
+//! their data. `repl_testing::released` opens the pack of the protected hosts.
 
 use std::path::Path;
 use std::process::Command;
 
 use integration::{BOUND, MIB, Scene, small};
+use repl_cluster::admin::Report;
 use repl_cluster::config::Config;
 use repl_cluster::node::points::Files;
 use replicator::types::VolumeId;
 use replicator::undo::catalogue::Catalogue;
 use replicator::undo::image::Image;
+use replicator::wire::hello::FEATURE_LEVEL;
 use tools::cluster::{Spec, exit};
 use tools::demo::stop_cleanly;
 
 use crate::repl_witness::{self, Witness};
 use crate::rewind::{expect, image};
+use crate::write_leases::await_report;
 
 const RELEASES: [&str; 1] = ["0.7.0"];
+/// The first version of each feature level, and the last release. `released.rs` has level 0.
+const LEVELS: [(&str, u16); 7] = [
+    ("0.1.0", 1),
+    ("0.2.0", 3),
+    ("0.3.0-preview", 5),
+    ("0.3.0", 6),
+    ("0.4.0", 7),
+    ("0.5.0", 8),
+    ("0.7.0", 8),
+];
 const VOLUMES: [&str; 2] = ["db", "recordings"];
+const UNDO: &str = "\n[undo]\nsize = \"16MiB\"\n";
 const A: usize = 0;
 const B: usize = 1;
 const C: usize = 2;
@@ -85,10 +99,22 @@ fn at_mark(config: &Config, node: usize, mark: &str) -> Option<Vec<Vec<u8>>> {
     (0..).zip(&config.volumes).map(read).collect()
 }
 
+/// Checks that each node has the images of a mark.
+#[track_caller]
+fn assert_points(scene: &mut Scene, mark: &str) {
+    let config = Config::load(scene.cluster.config()).expect("a config");
+    let expected = VOLUMES.map(|volume| written(scene, mark, volume));
+    for node in [A, B, C] {
+        let read = |_: &mut _| Ok(at_mark(&config, node, mark).ok_or(mark.to_owned()));
+        let found = scene.cluster.wait("the point is read", BOUND, read);
+        assert!(found.expect("a point") == expected, "{mark} on node {node}");
+    }
+}
+
 #[test]
 fn a_killed_cluster_replays_its_journals_and_keeps_its_points() {
     for release in RELEASES {
-        let more = "\n[undo]\nsize = \"16MiB\"\n".to_owned();
+        let more = UNDO.to_owned();
         let mut scene = unpacked(release, "killed", Spec { more, ..small() });
         for node in [A, B, C] {
             let is_applied = store(&scene, node, "db") == written(&scene, "last", "db");
@@ -97,18 +123,43 @@ fn a_killed_cluster_replays_its_journals_and_keeps_its_points() {
         scene.cluster.start_all().expect("the nodes start");
         scene.promote(C);
         assert_serves(&scene, C, "last");
-        let config = Config::load(scene.cluster.config()).expect("a config");
         for mark in ["trimmed", "overwritten"] {
-            let expected = VOLUMES.map(|volume| written(&scene, mark, volume));
-            for node in [A, B, C] {
-                let read = |_: &mut _| Ok(at_mark(&config, node, mark).ok_or(mark.to_owned()));
-                let found = scene.cluster.wait("the point is read", BOUND, read);
-                assert!(found.expect("a point") == expected, "{mark} on node {node}");
-            }
+            assert_points(&mut scene, mark);
         }
         expect(&scene, C, "rewind --yes --to trimmed", 0, "rewound");
         assert_serves(&scene, C, "trimmed");
         assert_stored(scene, C, "trimmed");
+    }
+}
+
+#[test]
+fn a_killed_cluster_of_each_level_keeps_its_data_lease_and_mark_and_gets_the_newest_level() {
+    for (release, level) in LEVELS {
+        let more = if level >= 5 { UNDO } else { "" }.to_owned();
+        let mut scene = unpacked(release, "leased", Spec { more, ..small() });
+        let is_applied = store(&scene, C, "db") == written(&scene, "last", "db");
+        assert!(!is_applied, "{release} must have records to replay");
+        scene.cluster.start_all().expect("the nodes start");
+        let level_is = |level| move |status: &Report| status.feature_level == Some(level);
+        await_report(&mut scene, B, "the stored level", level_is(level));
+        scene.promote(B);
+        for node in [A, B, C] {
+            await_report(
+                &mut scene,
+                node,
+                "the raised level",
+                level_is(FEATURE_LEVEL),
+            );
+        }
+        let leases = await_report(&mut scene, B, "a status", |_| true).write_leases;
+        let owners = Vec::from_iter(leases.iter().map(|l| (&*l.volume, l.owner.as_deref())));
+        let expected = (level >= 2).then_some(("recordings", Some("pbx-a")));
+        assert_eq!(owners, expected.as_slice(), "{release}");
+        assert_serves(&scene, B, "last");
+        if level >= 5 {
+            assert_points(&mut scene, "trimmed");
+        }
+        assert_stored(scene, B, "last");
     }
 }
 
