@@ -8,8 +8,8 @@ mod single_node;
 use std::hint::black_box;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use data_path::nbd::protocol::CommandFlags;
-use data_path::nbd::{Cookie, ExportIndex, Limits, Session, wire};
+use repl_nbd::protocol::CommandFlags;
+use repl_nbd::{Cookie, ExportIndex, Limits, Session, wire};
 use replicator::journal::batch::{self, Draft, Kind, Place};
 use replicator::store::extents::{Extent, ExtentMap, Source};
 use replicator::types::*;

@@ -203,7 +203,7 @@ chooses tools/supervisor/src/provider.rs cloud-short
 chooses replicator/src/lib.rs core tests mount cluster manual-short !fio !twin-short !oldest
 chooses replicator/src/replica/copies/resync.rs resync full flips
 chooses replicator/src/wire/mod.rs released update-in-call !managed-update
-chooses nbd-server/data-path/src/nbd/transmission.rs fio qemu kernel tests-plain-short
+chooses nbd-server/nbd/src/transmission.rs fio qemu kernel tests-plain-short
 chooses nbd-server/data-path/src/reactor/ring.rs tests-plain-short oldest !soak
 chooses tools/failover/src/declared/run.rs protected-short audit-short twin-short year-short !protected
 chooses docs/guides/cloud.md links tests-unit named-blocks cloud-short !lint

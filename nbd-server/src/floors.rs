@@ -18,7 +18,7 @@ const CLUSTER: [&str; 9] = [
     "witness",
 ];
 /// The floors of the crate `data-path`.
-const DATA_PATH: [&str; 5] = ["host", "tls", "nbd", "channel", "reactor"];
+const DATA_PATH: [&str; 4] = ["host", "tls", "channel", "reactor"];
 /// The modules of `control` that every part may import.
 const CONTROL_GROUND: [&str; 3] = ["common", "packets", "runtime"];
 
@@ -46,7 +46,7 @@ fn no_part_of_the_control_thread_imports_another() {
 
 #[test]
 fn the_modules_of_a_directory_form_no_circle() {
-    for dir in [".", "cluster", "data-path"] {
+    for dir in [".", "cluster", "data-path", "nbd"] {
         assert_no_circle(&imports::of_crate(&inner(dir)));
     }
 }

@@ -1,7 +1,7 @@
 //! Fuzzes the client's side of the NBD handshake.
 
-use data_path::nbd::protocol::PAYLOAD_BYTES_MAX;
-use data_path::nbd::{Export, ExportTable, Limits, Session};
+use repl_nbd::protocol::PAYLOAD_BYTES_MAX;
+use repl_nbd::{Export, ExportTable, Limits, Session};
 use repl_cluster::nbd_client::{ClientError, ExportDetails, Handshake, HandshakeEvent};
 
 /// Feeds `input` to a client in chunks of `step` bytes. If the export opens, returns the bytes

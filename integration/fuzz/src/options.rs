@@ -1,12 +1,8 @@
 //! Fuzzes the server's side of the NBD handshake, and the requests that follow it.
 
-use data_path::nbd::protocol::{
-    CommandFlags, Cookie, EXPORT_NAME_ZEROES_BYTES, OPTION_MAGIC, OPTION_REPLY_MAGIC,
-};
-use data_path::nbd::wire::{
-    ExportNameReply, Greeting, OptionReplyHeader, extended_request, request,
-};
-use data_path::nbd::{Export, ExportTable, Limits, NegotiationEvent, Session};
+use repl_nbd::protocol::{CommandFlags, Cookie, EXPORT_NAME_ZEROES_BYTES, OPTION_MAGIC, OPTION_REPLY_MAGIC};
+use repl_nbd::wire::{ExportNameReply, Greeting, OptionReplyHeader, extended_request, request};
+use repl_nbd::{Export, ExportTable, Limits, NegotiationEvent, Session};
 
 use crate::requests;
 

@@ -1,7 +1,7 @@
 //! Fuzzes the client's parser for NBD replies.
 
-use data_path::nbd::protocol::{Cookie, NbdError};
-use data_path::nbd::simple_reply;
+use repl_nbd::protocol::{Cookie, NbdError};
+use repl_nbd::simple_reply;
 use repl_cluster::nbd_client::{ClientError, ClientRequest, Completion, Pipeline};
 
 /// The requests in flight. A request's cookie is its index.

@@ -1,8 +1,8 @@
 //! Fuzzes the server's parser for NBD requests.
 
-use data_path::nbd::protocol::{CommandFlags, Cookie, PAYLOAD_BYTES_MAX, UNFRAGMENTED_BYTES_MAX};
-use data_path::nbd::wire::{extended_request, request};
-use data_path::nbd::{ExportIndex, Headers, Limits, Op, Session, Terms, TransmissionEvent};
+use repl_nbd::protocol::{CommandFlags, Cookie, PAYLOAD_BYTES_MAX, UNFRAGMENTED_BYTES_MAX};
+use repl_nbd::wire::{extended_request, request};
+use repl_nbd::{ExportIndex, Headers, Limits, Op, Session, Terms, TransmissionEvent};
 
 const SIZE_BYTES: u64 = 8192;
 

@@ -4,8 +4,6 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 
-use data_path::nbd::protocol::TransmissionFlags;
-use data_path::nbd::{NbdError, SIMPLE_REPLY_BYTES};
 use integration::{BOUND, Scene, small};
 use repl_cluster::admin::ExitCode;
 use repl_cluster::admin::lease::{Lease, LeaseError};
@@ -14,6 +12,8 @@ use repl_cluster::nbd_client::claim::{self, Opened};
 use repl_cluster::nbd_client::{Client, ClientError, ClientRequest, Pipeline};
 use repl_cluster::tls;
 use repl_cluster::tls::identity::Identity;
+use repl_nbd::protocol::TransmissionFlags;
+use repl_nbd::{NbdError, SIMPLE_REPLY_BYTES};
 use tools::cluster::Port;
 
 use crate::write_leases::{await_owner, await_report, block, connect, node, take, write_of};

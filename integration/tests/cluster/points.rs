@@ -6,11 +6,11 @@ use std::os::unix::fs::FileExt;
 use std::process::{Child, Command};
 use std::sync::mpsc::{self, TryRecvError};
 
-use data_path::nbd::NbdError;
 use integration::{BOUND, MIB, Scene, small};
 use repl_cluster::host::child::{self, Waited};
 use repl_cluster::host::unix;
 use repl_cluster::nbd_client::{Client, ClientError, Uri};
+use repl_nbd::NbdError;
 use tools::cluster::{Cluster, Spec};
 
 const A: usize = 0;

@@ -272,7 +272,7 @@ fn an_owner_follows_the_primary_over_tls_and_keeps_other_hosts_out() {
     let request = write_of(0, &[1; BLOCK]);
     pipeline.submit(&request, &mut bytes).expect("valid");
     owner.stream.write_all(&bytes).expect("sent");
-    let mut reply = [0; data_path::nbd::SIMPLE_REPLY_BYTES];
+    let mut reply = [0; repl_nbd::SIMPLE_REPLY_BYTES];
     owner.stream.read_exact(&mut reply).expect("answered");
     assert_eq!(block(&mut scene.open(1, "db"), 0), [1; BLOCK]);
 

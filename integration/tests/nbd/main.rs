@@ -359,9 +359,9 @@ fn requests_sent_just_before_a_disconnect_get_their_replies() {
             let mut raw = served.open(structured);
             let mut bytes = Vec::new();
             let head = |command, flags, cookie, range: (u64, u32)| {
-                let flags = data_path::nbd::protocol::CommandFlags::from_wire(flags);
-                let cookie = data_path::nbd::Cookie(cookie);
-                data_path::nbd::wire::request(command, flags, cookie, range.0, range.1)
+                let flags = repl_nbd::protocol::CommandFlags::from_wire(flags);
+                let cookie = repl_nbd::Cookie(cookie);
+                repl_nbd::wire::request(command, flags, cookie, range.0, range.1)
             };
             bytes.extend(head(WRITE, 0, 1, (round * 70_000, 70_000)));
             bytes.extend([round as u8 + 1; 70_000]);

@@ -5,10 +5,10 @@ use std::io::{ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use data_path::nbd::Cookie;
-use data_path::nbd::protocol::{CommandFlags, OPTION_MAGIC};
-use data_path::nbd::wire::{extended_request, request};
 use integration::BOUND;
+use repl_nbd::Cookie;
+use repl_nbd::protocol::{CommandFlags, OPTION_MAGIC};
+use repl_nbd::wire::{extended_request, request};
 
 pub(crate) const ACK: u32 = 1;
 pub(crate) const SERVER: u32 = 2;

@@ -13,13 +13,13 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use data_path::channel::{self, Admission, DataHandle, Snapshot, Stream, ToControl, ToData};
-use data_path::nbd::Terms;
 use data_path::reactor::backing_files::BackingFiles;
 use data_path::reactor::engine;
 use data_path::reactor::launch::{Params, start};
 use data_path::reactor::record::Recorder;
 use data_path::reactor::ring::RingError;
 use repl_cluster::admin::AdminError;
+use repl_nbd::Terms;
 use replicator::io::AdminCommand;
 use replicator::meta::config::Name;
 use replicator::meta::label::{FormatParams, format_node};

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use data_path::nbd::protocol::CommandFlags;
-use data_path::nbd::wire::request;
-use data_path::nbd::{Cookie, SIMPLE_REPLY_BYTES};
 use integration::Rng;
+use repl_nbd::protocol::CommandFlags;
+use repl_nbd::wire::request;
+use repl_nbd::{Cookie, SIMPLE_REPLY_BYTES};
 use replicator::types::VolumeId;
 
 use crate::cluster::{BOUND, Cluster, VOLUMES};

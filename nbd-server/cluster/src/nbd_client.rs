@@ -19,7 +19,7 @@ use std::io;
 
 use thiserror::Error;
 
-use data_path::nbd::protocol::{NbdError, ReplyCode};
+use repl_nbd::protocol::{NbdError, ReplyCode};
 
 /// An error of the NBD client.
 #[derive(Debug, Error)]

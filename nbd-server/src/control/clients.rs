@@ -14,12 +14,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use data_path::channel::{Admission, ClientId, Stream, ToData};
-use data_path::nbd::{
-    Export, ExportIndex, ExportTable, ExportTableError, Limits, NegotiationEvent, Session, Terms,
-};
 use data_path::reactor::file;
 use repl_cluster::host::waiting::{Ticket, WaitingRoom};
 use repl_cluster::tls::{Handshake, explain_io};
+use repl_nbd::{
+    Export, ExportIndex, ExportTable, ExportTableError, Limits, NegotiationEvent, Session, Terms,
+};
 use replicator::types::{VOLUMES_MAX, VolumeId};
 
 use self::aliases::Aliases;

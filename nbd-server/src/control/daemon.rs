@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use data_path::channel::{ControlEnd, DataHandle, Stream, ToControl};
-use data_path::nbd::ExportTableError;
 use data_path::reactor::exec::FatalSignals;
 use nix::sys::signal::{SigSet, Signal};
 use repl_cluster::admin::Report;
@@ -20,6 +19,7 @@ use repl_cluster::host::alarms;
 use repl_cluster::node::history::Writer;
 use repl_cluster::restart::{Handover, Process};
 use repl_cluster::tls::identity::Identity;
+use repl_nbd::ExportTableError;
 use replicator::io::AdminCommand;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;

@@ -23,7 +23,6 @@ use std::time::{Duration, Instant};
 
 use data_path::channel::meters::Meters;
 use data_path::channel::{self, Admission, AnswerSender, Snapshot, Stream, ToControl, ToData};
-use data_path::nbd::Terms;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::{
     KeepAlive, TcpKeepCount, TcpKeepIdle, TcpKeepInterval, TcpUserTimeout,
@@ -34,6 +33,7 @@ use repl_cluster::admin::{AdminError, Connection, ExitCode, LINE_BYTES_MAX};
 use repl_cluster::config::{Config, NodeRole};
 use repl_cluster::host::clock::now as boottime;
 use repl_cluster::tls::identity::Identity;
+use repl_nbd::Terms;
 use replicator::io::{AdminCommand, DropReason};
 use replicator::meta::config::Name;
 use replicator::meta::volumes::VolumeRecord;

@@ -8,14 +8,14 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use data_path::channel::{ToData, UndoParams};
-use data_path::nbd::protocol::CommandFlags;
-use data_path::nbd::wire::request;
-use data_path::nbd::{Cookie, Headers, SIMPLE_REPLY_BYTES, Terms};
 use data_path::reactor::counting_allocator::{Counting, allocations, count_this_thread};
 use repl_cluster::admin::client::Client;
 use repl_cluster::admin::lease;
 use repl_cluster::config::limits::UNDO_BYTES_MIN;
 use repl_cluster::nbd_client::claim;
+use repl_nbd::protocol::CommandFlags;
+use repl_nbd::wire::request;
+use repl_nbd::{Cookie, Headers, SIMPLE_REPLY_BYTES, Terms};
 use replicator::io::AdminCommand;
 use replicator::types::NodeId;
 use replicator::undo::driver::UndoView;

@@ -3,9 +3,9 @@
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 
-use data_path::nbd::protocol::CommandFlags;
-use data_path::nbd::wire::request;
-use data_path::nbd::{Cookie, Headers, Terms};
+use repl_nbd::protocol::CommandFlags;
+use repl_nbd::wire::request;
+use repl_nbd::{Cookie, Headers, Terms};
 
 use crate::support::{Node, VOLUME_BYTES};
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 
-use data_path::nbd::protocol::CommandFlags;
-use data_path::nbd::wire::request;
-use data_path::nbd::{Cookie, Headers, SIMPLE_REPLY_BYTES, Terms};
+use repl_nbd::protocol::CommandFlags;
+use repl_nbd::wire::request;
+use repl_nbd::{Cookie, Headers, SIMPLE_REPLY_BYTES, Terms};
 use replicator::io::AdminCommand;
 
 use crate::support::{Node, VOLUME_BYTES};

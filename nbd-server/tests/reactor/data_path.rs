@@ -5,11 +5,11 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use data_path::channel::ToControl;
-use data_path::nbd::protocol::CommandFlags;
-use data_path::nbd::wire::request;
-use data_path::nbd::{Cookie, SIMPLE_REPLY_BYTES};
 use data_path::reactor::client::JOBS_MAX;
 use repl_cluster::admin::ExitCode;
+use repl_nbd::protocol::CommandFlags;
+use repl_nbd::wire::request;
+use repl_nbd::{Cookie, SIMPLE_REPLY_BYTES};
 use replicator::io::AdminCommand;
 use replicator::types::*;
 

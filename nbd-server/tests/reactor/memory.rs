@@ -5,10 +5,10 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use data_path::channel::Snapshot;
-use data_path::nbd::protocol::CommandFlags;
-use data_path::nbd::wire::request;
-use data_path::nbd::{Cookie, SIMPLE_REPLY_BYTES};
 use data_path::reactor::CLIENTS_MAX;
+use repl_nbd::protocol::CommandFlags;
+use repl_nbd::wire::request;
+use repl_nbd::{Cookie, SIMPLE_REPLY_BYTES};
 use replicator::io::AdminCommand;
 
 use crate::concurrent_reads::{KINDS, PipelinedClient};

@@ -10,7 +10,6 @@ use std::time::Duration;
 use data_path::channel::{
     self, Admission, ControlEnd, DataHandle, Snapshot, Stream, ToControl, ToData,
 };
-use data_path::nbd::Terms;
 use data_path::reactor::backing_files::BackingFiles;
 use data_path::reactor::engine;
 use data_path::reactor::launch::{OpenReplica, Params, start};
@@ -20,6 +19,7 @@ use nbd_server::control::serve;
 use repl_cluster::admin::AdminError;
 use repl_cluster::config::Config;
 use repl_cluster::node::listen::Listeners;
+use repl_nbd::Terms;
 use replicator::io::*;
 use replicator::meta::config::Name;
 use replicator::meta::label::{FormatParams, format_node};

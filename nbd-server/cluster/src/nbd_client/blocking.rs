@@ -6,10 +6,10 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::time::Duration;
 
-use data_path::nbd::protocol::{Cookie, TransmissionFlags};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{MsgFlags, recv, send};
+use repl_nbd::protocol::{Cookie, TransmissionFlags};
 
 use super::{
     ClientError, ClientRequest, Completion, Endpoint, ExportDetails, Handshake, HandshakeEvent,

@@ -10,8 +10,8 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use data_path::nbd::protocol::{OPTION_MAGIC, OPTION_REPLY_MAGIC, OptionCode, ReplyCode};
-use data_path::nbd::wire::{Greeting, OptionHeader, OptionReplyHeader};
+use repl_nbd::protocol::{OPTION_MAGIC, OPTION_REPLY_MAGIC, OptionCode, ReplyCode};
+use repl_nbd::wire::{Greeting, OptionHeader, OptionReplyHeader};
 use zerocopy::byteorder::big_endian::U32;
 use zerocopy::{FromZeros, IntoBytes};
 

@@ -1,11 +1,11 @@
 //! The client's side of the negotiation, which selects an export with GO.
 
-use data_path::nbd::protocol::{
+use repl_nbd::protocol::{
     FLAG_FIXED_NEWSTYLE, FLAG_NO_ZEROES, GREETING_MAGIC, InfoType, OPTION_MAGIC,
     OPTION_REPLY_MAGIC, OptionCode, PAYLOAD_BYTES_MAX, ReplyCode, STRING_BYTES_MAX,
     TransmissionFlags,
 };
-use data_path::nbd::wire::{BlockSizeInfo, ExportInfo, Greeting, OptionHeader, OptionReplyHeader};
+use repl_nbd::wire::{BlockSizeInfo, ExportInfo, Greeting, OptionHeader, OptionReplyHeader};
 use zerocopy::byteorder::big_endian::{U16, U32};
 use zerocopy::{FromBytes, IntoBytes};
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use data_path::nbd::protocol::{
+use repl_nbd::protocol::{
     Command, CommandFlags, Cookie, NbdError, PAYLOAD_BYTES_MAX, SIMPLE_REPLY_MAGIC,
 };
-use data_path::nbd::wire::{SIMPLE_REPLY_BYTES, SimpleReplyHeader, request};
+use repl_nbd::wire::{SIMPLE_REPLY_BYTES, SimpleReplyHeader, request};
 use zerocopy::FromBytes;
 
 use super::ClientError;

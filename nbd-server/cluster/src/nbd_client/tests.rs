@@ -6,11 +6,11 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use data_path::nbd::protocol::{Cookie, OPTION_REPLY_MAGIC, ReplyCode as C, TransmissionFlags};
-use data_path::nbd::wire::{OptionReplyHeader, simple_reply};
-use data_path::nbd::{ExportTable, Op};
 use proptest::collection::vec;
 use proptest::prelude::*;
+use repl_nbd::protocol::{Cookie, OPTION_REPLY_MAGIC, ReplyCode as C, TransmissionFlags};
+use repl_nbd::wire::{OptionReplyHeader, simple_reply};
+use repl_nbd::{ExportTable, Op};
 use zerocopy::IntoBytes;
 
 use self::memory_server::{MemoryServer, table_of};

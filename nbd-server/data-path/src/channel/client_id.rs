@@ -4,9 +4,8 @@ use std::fmt;
 use std::net::IpAddr;
 
 use arrayvec::ArrayString;
+use repl_nbd::Headers;
 use replicator::types::Time;
-
-use crate::nbd::Headers;
 
 /// The client at the other end of a connection that has no claim.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

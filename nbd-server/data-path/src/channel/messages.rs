@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 
+use repl_nbd::Terms;
 use replicator::ReplicaConfig;
 use replicator::io::{AdminCommand, DropReason};
 use replicator::types::{NodeId, RecordId, Time, VolumeId};
@@ -15,7 +16,6 @@ use tokio::sync::oneshot;
 use super::admission::{Admission, Opening};
 use super::client_id::ClientId;
 use super::error::AdminError;
-use crate::nbd::Terms;
 use crate::tls::Encryption;
 
 /// A connected stream socket, with no operation in flight on it.

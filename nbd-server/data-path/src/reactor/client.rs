@@ -17,6 +17,8 @@ mod zeroes;
 use std::collections::VecDeque;
 
 use nix::errno::Errno;
+use repl_nbd::protocol::UNFRAGMENTED_BYTES_MAX;
+use repl_nbd::{Echo, Extents, FatalReason, NbdError, Op, Request, Session, TransmissionEvent};
 use replicator::io::{Answer, ClientError, ClientOp, READ_BYTES_MAX};
 use replicator::types::{Time, VolumeId};
 use replicator::write_lease::WriterId;
@@ -34,8 +36,6 @@ use super::pool::PoolBuffer;
 use super::replies::{Data, Place, Replies};
 use super::slab::Slab;
 use super::tag::Tag;
-use crate::nbd::protocol::UNFRAGMENTED_BYTES_MAX;
-use crate::nbd::{Echo, Extents, FatalReason, NbdError, Op, Request, Session, TransmissionEvent};
 
 /// The largest write that is passed to the core straight from the receive buffer.
 pub const SMALL_WRITE_BYTES_MAX: u32 = 16 << 10;

@@ -20,6 +20,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use repl_nbd::{ExportIndex, Limits, Session, Terms};
 use replicator::event::{Event as CoreEvent, Stall};
 use replicator::io::{AdminCommand, DiskOp, LogLevel, LogLine, Output};
 use replicator::meta::superblock::VolumeRecord;
@@ -49,7 +50,6 @@ use super::summary::SummaryFile;
 use super::tag::Tag;
 use super::{CLIENTS_MAX, PEERS_MAX};
 use crate::channel::{AdminError, ClientId, DataEnd, ExitCode, ToControl, ToData};
-use crate::nbd::{ExportIndex, Limits, Session, Terms};
 
 /// How long a stop waits for the core to apply the committed records. Giving up loses nothing,
 /// because the records stay in the journal.

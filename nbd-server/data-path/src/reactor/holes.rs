@@ -21,12 +21,12 @@ use arrayvec::ArrayVec;
 use nix::errno::Errno;
 use nix::sys::eventfd::EventFd;
 use nix::unistd::{Whence, lseek};
+use repl_nbd::protocol::{STATE_HOLE, STATE_ZERO};
+use repl_nbd::{Extent, Extents};
 use replicator::types::{BLOCK_BYTES_U64, VOLUMES_MAX, VolumeId};
 use replicator::view::{Holds, Unapplied};
 
 use super::CLIENTS_MAX;
-use crate::nbd::protocol::{STATE_HOLE, STATE_ZERO};
-use crate::nbd::{Extent, Extents};
 
 /// The maximum number of unapplied parts in one map. If there are more, the map ends early.
 pub const COVER_MAX: usize = 64;

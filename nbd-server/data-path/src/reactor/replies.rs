@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 
+use repl_nbd::{Echo, Extents, HEAD_BYTES_MAX, Head, Headers, NbdError};
 use replicator::memory::Buffer;
 use replicator::types::BLOCK_BYTES;
 
 use super::bounds::{JOBS_MAX, READ_AHEAD};
 use super::pool::{Pool, PoolBuffer};
 use super::ring::{SEGMENTS_MAX, Segment, Segments};
-use crate::nbd::{Echo, Extents, HEAD_BYTES_MAX, Head, Headers, NbdError};
 
 /// A connection stops accepting requests while this many replies are queued.
 pub const REPLIES_MAX: usize = 128;

@@ -5,12 +5,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use data_path::channel::Stream;
-use data_path::nbd::ExportIndex;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 use repl_cluster::host::nbd_client::{Client, Peer};
 use repl_cluster::host::send_queues::SocketId;
 use repl_cluster::node::attached::plain;
+use repl_nbd::ExportIndex;
 
 use crate::control::common::Context;
 use crate::control::common::path_units::flag_file;

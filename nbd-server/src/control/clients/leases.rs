@@ -7,11 +7,11 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use data_path::channel::{DataHandle, Opening, Snapshot, Taking, ToData};
-use data_path::nbd::exports::{CLAIM_SEPARATOR, ExportQuery};
 use repl_cluster::admin::lease::{KnownRecord, Lease};
 use repl_cluster::admin::{AdminError, ExitCode, WriteLeaseStatus};
 use repl_cluster::host::clock::now as boottime;
 use repl_cluster::nbd_client::claim::OpenError;
+use repl_nbd::exports::{CLAIM_SEPARATOR, ExportQuery};
 use replicator::types::{RecordId, VOLUMES_MAX, VolumeId};
 use replicator::write_lease::{Claim, ClaimRefusal, LeaseNumber, TakeRefusal};
 use tokio::sync::oneshot;
@@ -305,7 +305,7 @@ mod tests {
         let export = format!("rec@{:032}.17.00f00d", 1);
         let query = ExportQuery {
             export,
-            headers: data_path::nbd::Headers::Simple,
+            headers: repl_nbd::Headers::Simple,
             opens: true,
         };
         for (serving, lease_until, is_sure) in [

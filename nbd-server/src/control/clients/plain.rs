@@ -5,13 +5,13 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 
 use data_path::channel::{ClientId, Program, Snapshot, Source, Stream, ToData};
-use data_path::nbd::Headers;
-use data_path::nbd::exports::ExportQuery;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::{PeerCredentials, PeerPidfd};
 use nix::sys::stat::fstat;
 use repl_cluster::admin::WriterStatus;
 use repl_cluster::host::{clock, nbd_client};
+use repl_nbd::Headers;
+use repl_nbd::exports::ExportQuery;
 use replicator::types::{Time, VolumeId};
 use sha2::{Digest, Sha256};
 use tokio::sync::oneshot;

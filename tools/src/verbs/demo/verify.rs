@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use data_path::nbd::NbdError;
 use repl_cluster::nbd_client::{ClientError, ClientRequest};
+use repl_nbd::NbdError;
 
 use super::connection;
 use super::workload::{Tally, Volume};

@@ -12,9 +12,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use data_path::nbd::{Cookie, NbdError};
 use repl_base::system::mutex::lock;
 use repl_cluster::nbd_client::{Client, ClientError, ClientRequest, Completion};
+use repl_nbd::{Cookie, NbdError};
 
 use super::connection::{self, Hangup, lost};
 use super::oracle::{self, Content, Loss, Oracle, Stamp, WriteId, mix};

@@ -5,8 +5,8 @@
 use std::fs;
 use std::path::Path;
 
-use data_path::nbd::protocol::TransmissionFlags;
 use repl_cluster::host::bounded;
+use repl_nbd::protocol::TransmissionFlags;
 
 use super::nbd_device::attribute;
 use super::state::State;

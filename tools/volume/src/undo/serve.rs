@@ -10,10 +10,10 @@ use std::os::unix::net::UnixListener;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::SystemTime;
 
-use data_path::nbd::protocol::{STATE_HOLE, STATE_ZERO};
-use data_path::nbd::{Export, ExportTable, Extent, Extents, NbdError};
 use repl_base::Failure;
 use repl_cluster::config::{Config, Node};
+use repl_nbd::protocol::{STATE_HOLE, STATE_ZERO};
+use repl_nbd::{Export, ExportTable, Extent, Extents, NbdError};
 use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64, VolumeId};
 use replicator::undo::catalogue::Catalogue;
 use replicator::undo::point::Point;

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 
-use data_path::nbd::{
+use repl_nbd::{
     Cookie, Export, ExportTable, Limits, NegotiationEvent, Op, Request, Session, TransmissionEvent,
     simple_reply,
 };

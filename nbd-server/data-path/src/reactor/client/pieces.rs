@@ -1,12 +1,12 @@
 //! Submits reads and writes to the core, split into pieces where necessary.
 
+use repl_nbd::Echo;
 use replicator::io::{ClientOp, HEADER_BLOCKS, READ_BYTES_MAX, WRITE_BYTES_MAX, WriteData};
 use replicator::memory::{Buffer, Memory, Purpose};
 use replicator::replica::CLIENT_BLOCKS_MIN;
 use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64};
 
 use super::{Client, CloseReason, Intake, Job, READ_AHEAD};
-use crate::nbd::Echo;
 use crate::reactor::engine::{Asked, Engine, Progress, ReadBudget};
 use crate::reactor::pool::{Pool, PoolBuffer};
 use crate::reactor::replies::{Data, Place};

@@ -1,10 +1,10 @@
 //! Serves BLOCK_STATUS. The connection accepts no other request while its map is being built.
 
+use repl_nbd::Extents;
 use replicator::io::ClientOp;
 use replicator::types::BLOCK_BYTES_U64;
 
 use super::{Client, Intake};
-use crate::nbd::Extents;
 use crate::reactor::engine::{Engine, Progress};
 use crate::reactor::holes::{Cover, Question};
 

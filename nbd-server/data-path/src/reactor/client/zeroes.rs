@@ -1,11 +1,11 @@
 //! Serves trim and write-zeroes requests of any length. They are submitted a few pieces at a time,
 //! while the connection continues with other requests.
 
+use repl_nbd::Op;
 use replicator::io::{ClientOp, ZERO_BYTES_MAX};
 
 use super::Client;
 use super::pieces::piece_bytes;
-use crate::nbd::Op;
 use crate::reactor::engine::{Engine, Progress};
 
 /// The maximum number of zeroing pieces of one connection in the core. This is a small fraction of

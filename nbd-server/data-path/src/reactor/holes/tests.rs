@@ -1,7 +1,8 @@
 use std::os::unix::fs::FileExt;
 
+use repl_nbd::EXTENTS_MAX;
+
 use super::*;
-use crate::nbd::EXTENTS_MAX;
 
 const BLOCK: u64 = BLOCK_BYTES_U64;
 const HOLE: u32 = STATE_HOLE | STATE_ZERO;

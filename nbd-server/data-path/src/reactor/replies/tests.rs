@@ -1,7 +1,7 @@
+use repl_nbd::{Cookie, EXTENTS_MAX, Extent};
 use replicator::memory::{Memory, Purpose};
 
 use super::*;
-use crate::nbd::{Cookie, EXTENTS_MAX, Extent};
 use crate::reactor::pool::PoolSizes;
 
 const ECHO: Echo = Echo {

@@ -11,9 +11,9 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use data_path::nbd::protocol::{Command, PAYLOAD_BYTES_MAX};
-use data_path::nbd::wire::{RequestHeader, SimpleReplyHeader};
-use data_path::nbd::{Cookie, NbdError, SIMPLE_REPLY_BYTES, simple_reply};
+use repl_nbd::protocol::{Command, PAYLOAD_BYTES_MAX};
+use repl_nbd::wire::{RequestHeader, SimpleReplyHeader};
+use repl_nbd::{Cookie, NbdError, SIMPLE_REPLY_BYTES, simple_reply};
 use zerocopy::{FromZeros, IntoBytes};
 
 use super::connection::never_block_sender;

@@ -33,12 +33,12 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use data_path::nbd::protocol::TransmissionFlags;
 use repl_base::Failure;
 use repl_cluster::admin::lease::KnownRecord;
 use repl_cluster::nbd_client::ExportDetails;
 use repl_cluster::node::attached::holder::Report;
 use repl_cluster::node::attached::now_ms;
+use repl_nbd::protocol::TransmissionFlags;
 
 use super::attachment::Attachment;
 use super::netlink::{Geometry, Nbd};

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::ops::Range;
 use std::os::unix::net::UnixStream;
 
-use data_path::nbd::{
+use repl_nbd::{
     EXTENTS_MAX, Echo, ExportTable, Extents, HEAD_BYTES_MAX, Head, Headers, Limits, NbdError,
     NegotiationEvent, Op, Request, Session, TransmissionEvent,
 };

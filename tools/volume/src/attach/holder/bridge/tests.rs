@@ -1,4 +1,4 @@
-use data_path::nbd::protocol::REQUEST_MAGIC;
+use repl_nbd::protocol::REQUEST_MAGIC;
 
 use super::*;
 

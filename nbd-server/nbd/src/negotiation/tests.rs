@@ -1,20 +1,20 @@
 use super::*;
-use crate::nbd::protocol::ReplyCode as C;
-use crate::nbd::testing::*;
-use crate::nbd::{ExportIndex, Limits, NegotiationEvent as E, Session};
+use crate::protocol::ReplyCode as C;
+use crate::testing::*;
+use crate::{ExportIndex, Limits, NegotiationEvent as E, Session};
 
-pub(in crate::nbd::negotiation) const EXPORT_NAME: u32 = 1;
+pub(in crate::negotiation) const EXPORT_NAME: u32 = 1;
 const ABORT: u32 = 2;
-pub(in crate::nbd::negotiation) const LIST: u32 = 3;
-pub(in crate::nbd::negotiation) const STARTTLS: u32 = 5;
-pub(in crate::nbd::negotiation) const INFO: u32 = 6;
-pub(in crate::nbd::negotiation) const GO: u32 = 7;
+pub(in crate::negotiation) const LIST: u32 = 3;
+pub(in crate::negotiation) const STARTTLS: u32 = 5;
+pub(in crate::negotiation) const INFO: u32 = 6;
+pub(in crate::negotiation) const GO: u32 = 7;
 
-pub(in crate::nbd::negotiation) fn export_info(size: u64) -> Vec<u8> {
+pub(in crate::negotiation) fn export_info(size: u64) -> Vec<u8> {
     export_info_with(size, 0xd6d)
 }
 
-pub(in crate::nbd::negotiation) fn export_info_with(size: u64, flags: u16) -> Vec<u8> {
+pub(in crate::negotiation) fn export_info_with(size: u64, flags: u16) -> Vec<u8> {
     let info = ExportInfo {
         info: 0.into(),
         size: size.into(),
@@ -23,7 +23,7 @@ pub(in crate::nbd::negotiation) fn export_info_with(size: u64, flags: u16) -> Ve
     info.as_bytes().to_vec()
 }
 
-pub(in crate::nbd::negotiation) const BLOCK_SIZES: [u8; 14] =
+pub(in crate::negotiation) const BLOCK_SIZES: [u8; 14] =
     [0, 3, 0, 0, 0, 1, 0, 0, 0x10, 0, 2, 0, 0, 0];
 
 #[test]

@@ -170,7 +170,7 @@ impl Session {
 
     /// Refuses the write that [`next_request`](Self::next_request) has just returned, with EPERM. The
     /// following calls discard its payload of `len` bytes, and then return the rejection.
-    pub(crate) fn reject_write(&mut self, echo: Echo, len: u32, text: &'static str) {
+    pub fn reject_write(&mut self, echo: Echo, len: u32, text: &'static str) {
         if let Phase::Transmission(transmission, _) = &mut self.phase {
             transmission.reject_write(echo, len, text);
         }

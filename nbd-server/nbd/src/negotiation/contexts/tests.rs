@@ -1,9 +1,7 @@
-use crate::nbd::negotiation::tests::*;
-use crate::nbd::protocol::ReplyCode as C;
-use crate::nbd::testing::*;
-use crate::nbd::{
-    CloseReason, Export, ExportTable, Headers, Limits, NegotiationEvent, Session, Terms,
-};
+use crate::negotiation::tests::*;
+use crate::protocol::ReplyCode as C;
+use crate::testing::*;
+use crate::{CloseReason, Export, ExportTable, Headers, Limits, NegotiationEvent, Session, Terms};
 
 const STRUCTURED: u32 = 8;
 const LIST_META: u32 = 9;

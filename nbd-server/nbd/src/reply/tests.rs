@@ -1,5 +1,5 @@
 use super::*;
-use crate::nbd::protocol::{STATE_HOLE, STATE_ZERO};
+use crate::protocol::{STATE_HOLE, STATE_ZERO};
 
 const ECHO: Echo = Echo {
     cookie: Cookie(0x0102_0304_0506_0708),

@@ -1,7 +1,7 @@
 use zerocopy::IntoBytes;
 
 use super::*;
-use crate::nbd::protocol::{Command, GREETING_MAGIC, OPTION_MAGIC, OptionCode, ReplyCode};
+use crate::protocol::{Command, GREETING_MAGIC, OPTION_MAGIC, OptionCode, ReplyCode};
 
 #[test]
 fn structures_are_big_endian_and_unpadded() {

@@ -2,10 +2,10 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::nbd::protocol::{CommandFlags, Cookie};
-use crate::nbd::testing::*;
-use crate::nbd::wire::{extended_request, request};
-use crate::nbd::{Echo, Op, Request};
+use crate::protocol::{CommandFlags, Cookie};
+use crate::testing::*;
+use crate::wire::{extended_request, request};
+use crate::{Echo, Op, Request};
 
 /// Options of all kinds, mostly well-formed.
 fn any_option() -> impl Strategy<Value = Vec<u8>> {

@@ -2,7 +2,7 @@ use zerocopy::IntoBytes;
 
 use super::TransmissionEvent as E;
 use super::*;
-use crate::nbd::wire::{extended_request, request};
+use crate::wire::{extended_request, request};
 
 const SIZE: u64 = 1 << 30;
 const MIB: u32 = 1 << 20;

@@ -8,9 +8,9 @@ use zerocopy::byteorder::big_endian::U32;
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::{BAD_NAME, Reply, TOO_SHORT, find, split_string, valid_name};
-use crate::nbd::exports::{ExportIndex, ExportTable};
-use crate::nbd::protocol::{ALLOCATION_CONTEXT, ALLOCATION_CONTEXT_ID, OptionCode, ReplyCode};
-use crate::nbd::terms::Headers;
+use crate::exports::{ExportIndex, ExportTable};
+use crate::protocol::{ALLOCATION_CONTEXT, ALLOCATION_CONTEXT_ID, OptionCode, ReplyCode};
+use crate::terms::Headers;
 
 /// The query that lists all contexts of the `base` namespace.
 const WILDCARD: &str = "base:";
