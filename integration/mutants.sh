@@ -3,7 +3,7 @@
 # Exits with 0 only if no mutant survives or times out.
 #
 #   integration/mutants.sh                         all parts
-#   integration/mutants.sh supervisor              tools/supervisor
+#   integration/mutants.sh supervisor              tools/manager/supervisor
 #   integration/mutants.sh core                    the exemption (O1 to O3) and the drops (M6 to M8)
 #   integration/mutants.sh plans                   the executor, and the planners of the commands
 #   integration/mutants.sh supervisor --iterate    skips the mutants that earlier runs have caught
@@ -42,7 +42,7 @@ fi
 
 # The rest of a line after `planted!(...) &&` never runs without the feature. The names of its
 # mutants do not show that, so they are excluded by their position.
-mapfile -t planted < <(grep -rn 'planted!' tools/supervisor/src replicator/src/replica/consensus | awk -F: '{
+mapfile -t planted < <(grep -rn 'planted!' tools/manager/supervisor/src replicator/src/replica/consensus | awk -F: '{
     code = substr($0, length($1 $2) + 3)
     if (!match(code, /[^!]planted!\([A-Za-z]+\) &&/)) next
     columns = length(code)
@@ -55,8 +55,8 @@ for part in "${parts[@]}"; do
     case $part in
     supervisor) scope=(--package supervisor) ;;
     plans)
-        scope=(--package=repl-{base,service,protect} --file=tools/base/src/procedure/{executor,plan}.rs)
-        scope+=(--file=tools/{protect/src,operate/src/rollout}'/**/plan'{.rs,'/*.rs'})
+        scope=(--package=repl-{base,service,protect} --file=tools/replctl/base/src/procedure/{executor,plan}.rs)
+        scope+=(--file=tools/manager/{protect/src,operate/src/rollout}'/**/plan'{.rs,'/*.rs'})
         ;;
     core)
         scope=(

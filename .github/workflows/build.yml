@@ -25,7 +25,7 @@ jobs:
       - run: integration/test.sh
       - run: integration/test.sh lint scripts python runner
       - if: startsWith(github.ref, 'refs/tags/v')
-        run: tools/package.sh release
+        run: tools/packaging/package.sh release
       - if: startsWith(github.ref, 'refs/tags/v')
         uses: actions/upload-artifact@v4
         with:

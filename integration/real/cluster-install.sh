@@ -6,11 +6,11 @@
 lay_out() {
     local tools=$here/../../tools
     mkdir -p "$T"/usr/{sbin,local/bin,lib/ocf/resource.d/replicator,lib/replicator} "$T/etc/replicator"
-    cp "$tools"/ocf/* "$T/usr/lib/ocf/resource.d/replicator/"
-    cp -r "$tools/pbx" "$T/usr/lib/replicator/"
+    cp "$tools"/pacemaker/ocf/* "$T/usr/lib/ocf/resource.d/replicator/"
+    cp -r "$tools/manager/pbx" "$T/usr/lib/replicator/"
     mkdir -p "$T/usr/lib/systemd/system"
-    cp "$tools"/systemd/* "$T/usr/lib/systemd/system/"
-    cp "$bin"/repl{ctl,-fence} "$tools/reset-when-fenced" "$T/usr/sbin/"
+    cp "$tools"/packaging/systemd/* "$T/usr/lib/systemd/system/"
+    cp "$bin"/repl{ctl,-fence} "$tools/fence/reset-when-fenced" "$T/usr/sbin/"
     ln -s repl-fence "$T/usr/sbin/fence_repl"
     ln -s "$pgbin/pg_ctl" "$T/usr/local/bin/"
     cp "$T/pbx.toml" "$T/etc/replicator/"

@@ -76,9 +76,10 @@ boot() {
 share_hosts() {
     local root=$here/../.. n
     share=$T/share
-    mkdir -p "$share/source/target/release" "$share/source/tools"
+    mkdir -p "$share/source/target/release" "$share"/source/tools/{packaging,fence}
     cp "$bin/repld" "$bin/replctl" "$bin/repl-fence" "$share/source/target/release/"
-    cp -r "$root/tools/systemd" "$root/tools/reset-when-fenced" "$share/source/tools/"
+    cp -r "$root/tools/packaging/systemd" "$share/source/tools/packaging/"
+    cp "$root/tools/fence/reset-when-fenced" "$share/source/tools/fence/"
     cp "$1" "$share/guest"
     cp "$here/guest-systemd.sh" "$share/"
 
@@ -133,7 +134,7 @@ share_package() {
     cp /var/lib/dpkg/status "$share/dpkg/"
     dpkg-query -W -f '${db:Status-Abbrev}${binary:Package}\n' | while read -r _ name; do : > "$share/dpkg/info/$name.list"; done
     # Compression would take half of the build time.
-    DPKG_DEB_COMPRESSOR_TYPE=none CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/package.sh" deb "$@" > "$T/package.log" 2>&1 || die "tools/package.sh"
+    DPKG_DEB_COMPRESSOR_TYPE=none CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/packaging/package.sh" deb "$@" > "$T/package.log" 2>&1 || die "tools/packaging/package.sh"
     mv "$T"/packages/replicator_*.deb "$share/source/"
     [ $# = 0 ] || mv "$T"/packages/repl-witness_*.deb "$share/source/"
 }

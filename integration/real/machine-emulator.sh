@@ -66,7 +66,7 @@ install_programs() {
     local n
     for n in "$@"; do
         put "$n" /usr/sbin "$bin"/{repld,replctl}
-        put "$n" /usr/lib/systemd/system "$here"/../../tools/systemd/*
+        put "$n" /usr/lib/systemd/system "$here"/../../tools/packaging/systemd/*
         run "$n" "chmod 644 /usr/lib/systemd/system/repl*" < /dev/null
     done
 }

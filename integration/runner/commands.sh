@@ -13,12 +13,12 @@ check_scripts() {
         bash -n "$file" || exit 1
     done || return 1
     # Check one file at a time, because one call with all files is many times slower.
-    for file in integration/*.sh integration/{real,real/*,real/*/*,runner,fuzz}/*.sh integration/real/kernel/newer-nbd-client benches/{src,real,real/race}/*.sh tools/{package,packages/*}.sh .ci/run; do
+    for file in integration/*.sh integration/{real,real/*,real/*/*,runner,fuzz}/*.sh integration/real/kernel/newer-nbd-client benches/{src,real,real/race}/*.sh tools/{package,packaging/*}.sh .ci/run; do
         needs_check "$file" || continue
         shellcheck -x -P SCRIPTDIR:integration/real -S warning "$file" || return 1
     done
-    for file in tools/pbx/{serve,standby,setup,postgres,phones} tools/providers/*; do shellcheck -x -P SCRIPTDIR -S warning "$file" || return 1; done
-    shellcheck tools/ocf/* tools/reset-when-fenced tools/packages/debian/replicator.{postinst,prerm} tools/packages/show-stores tools/packages/witness/postinst
+    for file in tools/manager/pbx/{serve,standby,setup,postgres,phones} tools/manager/providers/*; do shellcheck -x -P SCRIPTDIR -S warning "$file" || return 1; done
+    shellcheck tools/pacemaker/ocf/* tools/fence/reset-when-fenced tools/packaging/debian/replicator.{postinst,prerm} tools/packaging/show-stores tools/packaging/witness/postinst
 }
 
 # Debian 12 has no ruff, so both linters come from PyPI, into the target directory.

@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2154,SC2034
 # Prepares this machine for a run: its packages, the downloads of earlier runs, and a disk in memory.
-. tools/packages/prerequisites.sh
+. tools/packaging/prerequisites.sh
 
 # missing_for PART...: prints the packages of these parts that this machine lacks
 missing_for() {

@@ -55,9 +55,10 @@ check_rows() {
         [[ ${run_of[$name]} != @(all|release) && -z ${longer_of[$name]:-} ]] || continue
         for verb in $(grep -v '^ *#' "${script_of[$name]}" | grep -oE "(replctl|\bctl \S+) ($verbs)\b" | sed 's/.* //' | sort -u); do
             case $verb in
-                drbd | web) file=tools/$verb/src ;;
-                backup | protect | restore) file=tools/protect/src/${verb/restore/protect/restore} ;;
-                *) file=tools/src/verbs/$verb ;;
+                drbd) file=tools/replctl/drbd/src ;;
+                web) file=tools/web/src ;;
+                backup | protect | restore) file=tools/manager/protect/src/${verb/restore/protect/restore} ;;
+                *) file=tools/replctl/src/verbs/$verb ;;
             esac
             covers "$name" "$file/mod.rs" || covers "$name" "$file.rs" || wrong "$name runs replctl $verb; add @$verb to its row in parts.txt"
         done
@@ -183,29 +184,29 @@ chooses() {
         if is_in "${name#!}" "$chosen"; then [[ $name != !* ]]; else [[ $name == !* ]]; fi || wrong "$1 must choose $name, but chooses: $chosen"
     done
 }
-for path in 'a new file' tools/src/verbs/new/mod.rs integration/test.sh; do
+for path in 'a new file' tools/replctl/src/verbs/new/mod.rs integration/test.sh; do
     equals "$(choice want_affected "$path")" "$(choice want_run ci)"
 done
 chooses tools/web/src/view.rs build compile lint tests-verbs web web-move !tests !core !manual-short !web-picture
-chooses tools/protect/src/protect/restore/plan.rs restore fire-short repository-short manual-short !fire !restore-current !protect-short
-chooses tools/protect/src/protect/plan/revert.rs tests-verbs protect-short protected-short manual-short !protect !twin-short !tests !fio
-chooses tools/protect/src/files/edits.rs tests-verbs protected-short !fio
-chooses tools/operate/src/rollout/plan.rs tests adjust-all-short paths-short !adjust-all !web !fio !kernel !core
+chooses tools/manager/protect/src/protect/restore/plan.rs restore fire-short repository-short manual-short !fire !restore-current !protect-short
+chooses tools/manager/protect/src/protect/plan/revert.rs tests-verbs protect-short protected-short manual-short !protect !twin-short !tests !fio
+chooses tools/manager/protect/src/files/edits.rs tests-verbs protected-short !fio
+chooses tools/manager/operate/src/rollout/plan.rs tests adjust-all-short paths-short !adjust-all !web !fio !kernel !core
 chooses tools/pacemaker/src/reporter.rs managed-short cluster !managed !managed-13
-chooses tools/volume/src/hiding/rules.rs hiding
-chooses nbd-server/quorum/src/lib.rs core tests mount !web
-equals "$(crate_dirs quorum | xargs)" "nbd-server/quorum replicator"
-! is_in tools/testing "$(crate_dirs repl-base | xargs)" || wrong "a crate of the tests counts as a part of the programs"
+chooses tools/replctl/volume/src/hiding/rules.rs hiding
+chooses nbd-server/cluster/quorum/src/lib.rs core tests mount !web
+equals "$(crate_dirs quorum | xargs)" "nbd-server/cluster/quorum replicator"
+! is_in tools/replctl/testing "$(crate_dirs repl-base | xargs)" || wrong "a crate of the tests counts as a part of the programs"
 equals "$( (add_paths @one +gone) 2> /dev/null; echo $?)" 2
-chooses tools/failover/src/tests.rs tests-unit !tests !service
-chooses tools/supervisor/src/lease.rs core tests verdicts twin-short !twin !fio
-chooses tools/supervisor/src/provider.rs cloud-short
+chooses tools/manager/failover/src/tests.rs tests-unit !tests !service
+chooses tools/manager/supervisor/src/lease.rs core tests verdicts twin-short !twin !fio
+chooses tools/manager/supervisor/src/provider.rs cloud-short
 chooses replicator/src/lib.rs core tests mount cluster manual-short !fio !twin-short !oldest
 chooses replicator/src/replica/copies/resync.rs resync full flips
 chooses replicator/src/wire/mod.rs released update-in-call !managed-update
 chooses nbd-server/nbd/src/transmission.rs fio qemu kernel tests-plain-short
 chooses nbd-server/data-path/src/reactor/ring.rs tests-plain-short oldest !soak
-chooses tools/failover/src/declared/run.rs protected-short audit-short twin-short year-short !protected
+chooses tools/manager/failover/src/declared/run.rs protected-short audit-short twin-short year-short !protected
 chooses docs/guides/cloud.md links tests-unit named-blocks cloud-short !lint
 chooses docs/guides/operate.md manual
 equals "$(choice want_affected .gitignore)" "links named-blocks"
@@ -251,7 +252,7 @@ mapfile -t product < <(git ls-files replicator nbd-server tools | awk -F / '!/te
 # The short forms keep their place when all of the product has changed.
 chosen=$(choice want_affected "${product[@]}")
 for name in managed-short fire-short protect-short twin-short; do is_in $name "$chosen" || wrong "a change of the whole product lacks $name"; done
-is_in protected-short "$(choice want_affected tools/protect/src/files/edits.rs "${script[@]}")" || wrong "changed scripts displace the tests of the code"
+is_in protected-short "$(choice want_affected tools/manager/protect/src/files/edits.rs "${script[@]}")" || wrong "changed scripts displace the tests of the code"
 
 equals "$(choice want_named audit/revert)" "audit.revert build"
 for name in audit/typo fire/reboot service/any manual/--list; do equals "$(choice want_named $name 2> /dev/null; echo $?)" 2; done

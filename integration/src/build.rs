@@ -1,7 +1,7 @@
 //! Builds the programs that the demo and the tests start.
 
 // The demo has no library, because it must build at once.
-#[path = "../../tools/demo/src/cargo.rs"]
+#[path = "../../tools/replctl/demo/src/cargo.rs"]
 mod cargo;
 
 use std::io;

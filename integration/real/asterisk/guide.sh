@@ -31,8 +31,8 @@ before_the_guide() {
 
 build_packages() {
     # Compression would take half of the build time.
-    DPKG_DEB_COMPRESSOR_TYPE=none CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/package.sh" deb witness > "$T/package.log" 2>&1 ||
-        die "tools/package.sh"
+    DPKG_DEB_COMPRESSOR_TYPE=none CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/packaging/package.sh" deb witness > "$T/package.log" 2>&1 ||
+        die "tools/packaging/package.sh"
 }
 
 install_packages() {

@@ -13,7 +13,7 @@ start_protected_site() {
     boot_protected_site
 }
 boot_protected_site() {
-    start_saved_site asterisk build_protected_site "$bin"/{repld,replctl,repl-witness} "$tools"/{systemd,packages/witness}/* \
+    start_saved_site asterisk build_protected_site "$bin"/{repld,replctl,repl-witness} "$tools"/packaging/{systemd,witness}/* \
         "$here"/asterisk/{protected-site.sh,site.sh,installed.sh,cdr.sql,odbc.ini,etc/*}
 }
 set_up() { start_protected_site; }

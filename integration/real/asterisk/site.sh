@@ -114,10 +114,10 @@ END
 install_product() {
     if [ "$1" = pbx-w ]; then
         put "$1" /usr/bin "$bin/repl-witness"
-        put "$1" /usr/lib/systemd/system -m644 "$tools/packages/witness/repl-witness.service"
+        put "$1" /usr/lib/systemd/system -m644 "$tools/packaging/witness/repl-witness.service"
     else
         put "$1" /usr/sbin "$bin"/{repld,replctl}
-        put "$1" /usr/lib/systemd/system -m644 "$tools"/systemd/*
+        put "$1" /usr/lib/systemd/system -m644 "$tools"/packaging/systemd/*
     fi
     run "$1" "systemctl daemon-reload"
 }

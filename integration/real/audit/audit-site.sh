@@ -36,11 +36,11 @@ install_hosts() {
     init+=" --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --repl-witness pbx-w=203.0.113.5"
     power_on pbx-a pbx-b pbx-w
     put pbx-w /usr/bin "$bin/repl-witness"
-    put pbx-w /usr/lib/systemd/system -m644 "$here"/../../tools/packages/witness/*.service
+    put pbx-w /usr/lib/systemd/system -m644 "$here"/../../tools/packaging/witness/*.service
     run pbx-w "systemctl enable --now repl-witness"
     for n in pbx-a pbx-b; do
         put $n /usr/sbin "$bin"/{repld,replctl}
-        put $n /usr/lib/systemd/system -m644 "$here"/../../tools/systemd/*
+        put $n /usr/lib/systemd/system -m644 "$here"/../../tools/packaging/systemd/*
         for unit in "$@"; do
             [ "$unit" != postgresql ] || unit+=" postgresql@$(postgresql_version)-main"
             run $n "systemctl mask $unit"

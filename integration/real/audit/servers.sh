@@ -35,7 +35,7 @@ fail_over() {
 # Each situation spoils its site, so the hosts are saved.
 set_up() {
     make_hosts
-    start_saved_site servers install_site "$bin"/{repld,replctl,repl-witness} "$here"/../../tools/{systemd,packages/witness}/* "$here/audit/audit-site.sh"
+    start_saved_site servers install_site "$bin"/{repld,replctl,repl-witness} "$here"/../../tools/packaging/{systemd,witness}/* "$here/audit/audit-site.sh"
     run pbx-a "systemctl enable --now asterisk"
 }
 settle() { :; }

@@ -50,7 +50,7 @@ for n in pbx-a pbx-b; do
     say "$n: promtool has nothing to say"
 done
 
-monitoring=$here/../../tools/monitoring
+monitoring=$here/../../tools/packaging/monitoring
 promtool test rules "$monitoring/alerts-test.yml" > "$T/promtool.log" 2>&1 || die "the alert rules"
 # promtool checks only rules, so wrap each query in a recording rule.
 /usr/bin/python3 - "$monitoring/dashboard.json" > "$T/dashboard.yml" << 'END'

@@ -27,7 +27,7 @@ start_cloud() {
     power_on pbx-a pbx-b pbx-w
     for n in pbx-a pbx-b pbx-w; do install_product $n; done
     for n in pbx-a pbx-b; do
-        put $n $providers "$tools"/providers/*
+        put $n $providers "$tools"/manager/providers/*
         set_up_odbc $n
     done
     set_up_asterisk pbx-a

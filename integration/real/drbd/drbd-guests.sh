@@ -86,7 +86,7 @@ add_guest() {
     disk[$1]=$2
     mkdir -p "$T/$1/share"
     cp "$bin/repld" "$bin/replctl" "$T/$1/share/"
-    cp -r "$here/../../tools/ocf" "$T"/files/* "$T/$1/share/"
+    cp -r "$here/../../tools/pacemaker/ocf" "$T"/files/* "$T/$1/share/"
     : > "$T/$1/share/acknowledged"
     truncate -s "$3M" "$T/$1/disk"
     truncate -s 1G "$T/$1/rest"

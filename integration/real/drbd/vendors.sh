@@ -18,7 +18,7 @@ hostname pbx-a
 ip link set lo up
 ip link add eth0 up type veth peer name eth1 && ip address add 10.0.0.1/24 dev eth0 || skip "no veth"
 mkdir -p "$T/ocf/resource.d/replicator" /run/crm
-cp "$here"/../../tools/ocf/* "$T/ocf/resource.d/replicator/"
+cp "$here"/../../tools/pacemaker/ocf/* "$T/ocf/resource.d/replicator/"
 mount -t overlay -o "ro,lowerdir=$T/ocf:/usr/lib/ocf" overlay /usr/lib/ocf || skip "no overlay on /usr/lib/ocf"
 for dir in /var/lib/drbd /var/lock; do mount -t tmpfs tmpfs $dir || skip "no tmpfs on $dir"; done
 [ -e /dev/fuse ] || skip "no /dev/fuse"

@@ -25,7 +25,7 @@ set_up() {
     power_on "${machines[@]}"
     for n in "${machines[@]}"; do
         put "$n" /usr/sbin "$bin"/{repld,replctl}
-        put "$n" /usr/lib/systemd/system -m644 "$here"/../../tools/systemd/*
+        put "$n" /usr/lib/systemd/system -m644 "$here"/../../tools/packaging/systemd/*
     done
     refused pbx-w "on a data host first" "$init"
     run pbx-a "$init"

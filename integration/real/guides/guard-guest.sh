@@ -17,7 +17,7 @@ exec sleep 1000
 END
 start_hosts
 for n in pbx-a pbx-b pbx-c; do
-    run $n "cp target/release/* /usr/sbin/ && install serve /usr/sbin/ && cp tools/systemd/* /etc/systemd/system/ && systemctl daemon-reload"
+    run $n "cp target/release/* /usr/sbin/ && install serve /usr/sbin/ && cp tools/packaging/systemd/* /etc/systemd/system/ && systemctl daemon-reload"
     run $n "sed -f $share/resize $share/block-2 > /etc/replicator/pbx.toml"
     run $n "printf 'lease_ms = 5000\n[tls]\ninsecure = true\n[failover]\ncommand = \"/usr/sbin/serve\"\n' >> /etc/replicator/pbx.toml"
     run $n "replctl create && systemctl enable --now repld@pbx"

@@ -11,7 +11,7 @@ before_systemd() {
         mount --bind /mnt/system/$dir /$dir
     done
     ln -sf /mnt/share/source/target/release/* /usr/sbin/
-    cp /mnt/share/source/tools/systemd/* /etc/systemd/system/
+    cp /mnt/share/source/tools/packaging/systemd/* /etc/systemd/system/
     # The kernel cannot load modules by itself here, and dm-crypt needs the ciphers first.
     modprobe -d /mnt/modules -a cbc ecb xts algif_skcipher dm-crypt
     ip link set lo up

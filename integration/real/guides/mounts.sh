@@ -44,7 +44,7 @@ set_up() {
     power_on "${names[@]}"
     for n in "${names[@]}"; do
         put "$n" /usr/sbin "$bin"/{repld,replctl}
-        put "$n" /usr/lib/systemd/system "$root"/tools/systemd/*
+        put "$n" /usr/lib/systemd/system "$root"/tools/packaging/systemd/*
         run "$n" "chmod 644 /usr/lib/systemd/system/repl*; ln -s replctl /usr/sbin/mount.replicator; ln -s replctl /usr/sbin/umount.replicator"
     done
     run pbx-a "$(readme 1)"

@@ -58,7 +58,7 @@ say "boot $boot: systemd $(systemctl --version | sed -n '1s/ (.*//p'), kernel $(
 [ "$boot" = 1 ] || [ -e "$share/reset-$((boot - 1))" ] || fail "the guest was reset, and nothing was to reset it"
 make_hosts
 page pbx-a 1
-run pbx-a "install -m 0755 target/release/repl-fence tools/reset-when-fenced /usr/sbin/"
+run pbx-a "install -m 0755 target/release/repl-fence tools/fence/reset-when-fenced /usr/sbin/"
 must sed -f $share/resize $share/block-2 > /etc/replicator/pbx.toml
 must replctl certs new
 cp /etc/replicator/pbx.toml /etc/replicator/others.toml

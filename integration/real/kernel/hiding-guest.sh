@@ -19,7 +19,7 @@ before_systemd() {
         mount --bind /mnt/system/$dir /$dir
     done
     ln -sf /mnt/share/source/target/release/* /usr/sbin/
-    cp /mnt/share/source/tools/systemd/* /etc/systemd/system/
+    cp /mnt/share/source/tools/packaging/systemd/* /etc/systemd/system/
     mkdir -p /etc/{udev/rules.d,lvm,mdadm}
     # The serial number of "data" would match that of "other" if it were taken as a pattern.
     cat > /etc/udev/rules.d/59-serials.rules << 'END'

@@ -10,7 +10,7 @@ need_guest
 scratch
 
 share_hosts "$here/kernel/hiding-guest.sh"
-cp "$here"/../../tools/packages/{show-stores,debian/replicator.prerm} "$share/"
+cp "$here"/../../tools/packaging/{show-stores,debian/replicator.prerm} "$share/"
 # The guest derives a disk's serial number from its size.
 for disk in system:1G data:32M other:33M pool:34M parts:96M nameless:35M; do truncate -s "${disk#*:}" "$T/${disk%:*}"; done
 for disk in system other; do mkfs.ext4 -q -F -b 4096 -L $disk "$T/$disk" || die "mkfs.ext4"; done

@@ -32,7 +32,7 @@ set_up() {
     emulator_options+=(-monitor "unix:$T/monitor,server,nowait")
     power_on pbx-a pbx-b pbx-w
     put pbx-w /usr/bin "$bin/repl-witness"
-    put pbx-w /usr/lib/systemd/system -m644 "$here"/../../tools/packages/witness/*.service
+    put pbx-w /usr/lib/systemd/system -m644 "$here"/../../tools/packaging/witness/*.service
     run pbx-w "systemctl enable --now repl-witness"
     install_programs pbx-a pbx-b
     # The guest uses the secret of the standby, whose init is quicker.

@@ -10,7 +10,7 @@ need_guest
 scratch
 
 share_nodes
-cp "$here/../../tools/ocf/nbd" "$T/share/"
+cp "$here/../../tools/pacemaker/ocf/nbd" "$T/share/"
 boot oldest 640M "$here/kernel/oldest-guest.sh" "ubda=$T/disk"
 until_halted 1200
 

@@ -15,7 +15,7 @@ need ocf-tester ocft xmllint nbdfuse losetup fusermount3 crm crm_resource crm_ve
 scratch
 # ocf-tester also runs the agents as nobody, who may have no access to the checkout.
 agents=$T/agents
-cp -r "$here/../../tools/ocf" "$agents" || die "cannot copy the agents"
+cp -r "$here/../../tools/pacemaker/ocf" "$agents" || die "cannot copy the agents"
 dtd=/usr/share/resource-agents/ra-api-1.dtd
 ocf_rng=/usr/share/pcs/data/ocf-1.1.rng
 fence_rng=/usr/share/cluster/relaxng/metadata.rng
@@ -215,7 +215,7 @@ event() { printf '{"time":"-","kind":"%s","what":"%s","name":"pbx","changes":{%s
 # resets WHICH SECONDS: whether the events in $T/events.WHICH reset the host within that time
 resets() {
     local watcher
-    FAKE_EVENTS=$T/events.$1 PATH=$T/fake:$PATH timeout "$2" "$here/../../tools/reset-when-fenced" none touch "$T/reset.$1" 2> /dev/null &
+    FAKE_EVENTS=$T/events.$1 PATH=$T/fake:$PATH timeout "$2" "$here/../../tools/fence/reset-when-fenced" none touch "$T/reset.$1" 2> /dev/null &
     watcher=$!
     while [ ! -e "$T/reset.$1" ] && kill -0 $watcher 2> /dev/null; do sleep 0.05; done
     kill $watcher 2> /dev/null

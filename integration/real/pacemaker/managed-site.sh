@@ -54,12 +54,12 @@ expect() { gives "$@" || die "on $1, $3 should exit $2 and say: ${*:4}"$'\n'"$(c
 
 # install_product HOST PROGRAMS SOURCE: replaces each file by a rename, as the package does
 install_product() {
-    put "$1" /new/sbin "$2"/repl{d,ctl,-fence} "$3/tools/reset-when-fenced"
-    put "$1" /new/units "$3"/tools/systemd/*
-    put "$1" /new/agents "$3"/tools/ocf/*
+    put "$1" /new/sbin "$2"/repl{d,ctl,-fence} "$3/tools/fence/reset-when-fenced"
+    put "$1" /new/units "$3"/tools/packaging/systemd/*
+    put "$1" /new/agents "$3"/tools/pacemaker/ocf/*
     run "$1" "set -e; cd /usr/lib; mkdir -p ocf/resource.d/replicator; chmod 644 /new/units/*; ln -s repl-fence /new/sbin/fence_repl
         mv /new/sbin/* /usr/sbin; mv /new/units/* systemd/system; mv /new/agents/* ocf/resource.d/replicator; sh -s configure" \
-        < "$3/tools/packages/debian/replicator.postinst"
+        < "$3/tools/packaging/debian/replicator.postinst"
 }
 
 boot_machines() {
@@ -125,8 +125,8 @@ create_disk() {
     for n in "${hosts[@]:1}"; do run "$n" "$command"; done
     if [ "$layout" = qdevice ]; then
         put pbx-w /usr/bin "$bin/repl-witness"
-        put pbx-w /usr/lib/systemd/system "$root/tools/packages/witness/repl-witness.service"
-        run pbx-w "sh -s configure && systemctl enable --now repl-witness" < "$root/tools/packages/witness/postinst"
+        put pbx-w /usr/lib/systemd/system "$root/tools/packaging/witness/repl-witness.service"
+        run pbx-w "sh -s configure && systemctl enable --now repl-witness" < "$root/tools/packaging/witness/postinst"
         on pbx-a "replctl certs witness" 2> /dev/null | run pbx-w "repl-witness add" || exit
     fi
     for n in "${data_hosts[@]}"; do typed "$n" disable; done

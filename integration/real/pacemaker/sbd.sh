@@ -1,6 +1,6 @@
 #!/bin/bash
 # Shows with Debian's sbd, in a guest with a watchdog, why its fence does not count for two hosts. If this
-# fails with a later sbd, the list in nbd-server/quorum/src/fence_agents.rs needs another look.
+# fails with a later sbd, the list in nbd-server/cluster/quorum/src/fence_agents.rs needs another look.
 . "$(dirname "$0")/../lib.sh"
 . "$here/guest.sh"
 need_root

@@ -15,7 +15,7 @@ own=192.0.2.11 virtual=192.0.2.10
 # agent ACTION CODE [VARIABLE=VALUE...]
 agent() {
     env OCF_ROOT=/usr/lib/ocf HA_RSCTMP="$T" HA_LOGFILE="$T/agent.log" OCF_RESOURCE_INSTANCE=source OCF_RESKEY_ip=$virtual \
-        OCF_RESKEY_CRM_meta_interval=10000 "${@:3}" "$here/../../tools/ocf/source" "$1" >> "$T/agent.log" 2>&1
+        OCF_RESKEY_CRM_meta_interval=10000 "${@:3}" "$here/../../tools/pacemaker/ocf/source" "$1" >> "$T/agent.log" 2>&1
     [ $? = "$2" ] || die "$1 does not exit $2"
 }
 # goes DESTINATION PATTERN: checks the kernel's choice

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-# Three hosts in namespaces that run tools/pbx, set up as in docs/guides/pbx.md. Source this file
+# Three hosts in namespaces that run tools/manager/pbx, set up as in docs/guides/pbx.md. Source this file
 # after cluster-install.sh.
 
 vip=192.168.1.100

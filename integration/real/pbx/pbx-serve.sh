@@ -1,5 +1,5 @@
 #!/bin/bash
-# Starts tools/pbx/serve on one host, with the real servers and directories as volumes.
+# Starts tools/manager/pbx/serve on one host, with the real servers and directories as volumes.
 # Checks that it is closed to other accounts, and that a failed step ends the service.
 if [ -z "${PBX_SERVE_INSIDE:-}" ] && unshare --net --mount --pid --fork true 2> /dev/null; then
     PBX_SERVE_INSIDE=yes exec unshare --net --mount --pid --fork --kill-child --mount-proc "$0"
@@ -14,7 +14,7 @@ ls /usr/lib/postgresql/*/bin/postgres > /dev/null 2>&1 || skip "no PostgreSQL se
 scratch
 chmod 755 "$T"
 mount -t tmpfs -o mode=755 tmpfs /run && ip link set lo up || die "no private /run and network"
-cp -r "$here/../../tools/pbx" "$T/pbx"
+cp -r "$here/../../tools/manager/pbx" "$T/pbx"
 chmod -R a+rX "$T/pbx"
 mkdir "$T/bin"
 # mock NAME SCRIPT: replaces a program with a shell script

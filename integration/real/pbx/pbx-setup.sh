@@ -7,7 +7,7 @@ need wipefs blkid setpriv kamailio rtpengine redis-server
 ls /usr/share/kamailio/postgres/*.sql > /dev/null 2>&1 || skip "no package kamailio-postgres-modules"
 ls /usr/lib/postgresql/*/bin/postgres > /dev/null 2>&1 || skip "no PostgreSQL server"
 page=$guides/pbx.md
-pbx=$(realpath "$here/../../tools/pbx")
+pbx=$(realpath "$here/../../tools/manager/pbx")
 
 # printed_here HOST LANGUAGE NAME: prints a block of the page, with this test's paths and sizes
 printed_here() {

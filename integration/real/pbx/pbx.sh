@@ -1,6 +1,6 @@
 #!/bin/bash
 # Tests the failover of a phone system during a call and during registrations: another host must
-# continue both. Three hosts in namespaces run tools/pbx, as in docs/guides/pbx.md. SIPp phones
+# continue both. Three hosts in namespaces run tools/manager/pbx, as in docs/guides/pbx.md. SIPp phones
 # outside use only the virtual address.
 #
 #   integration/real/pbx/pbx.sh [OPTION...]

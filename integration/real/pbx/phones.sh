@@ -1,5 +1,5 @@
 #!/bin/bash
-# Tests tools/pbx/phones on a real PostgreSQL. Each phone must be one row, even with control
+# Tests tools/manager/pbx/phones on a real PostgreSQL. Each phone must be one row, even with control
 # characters in its name. A failed query must be an error, not an empty list.
 #
 #   integration/real/pbx/phones.sh
@@ -13,7 +13,7 @@ id kamailio > /dev/null 2>&1 || skip "no user kamailio"
 scratch
 mount -t tmpfs tmpfs /run || die "no private /run"
 install -d -o kamailio /run/postgresql "$T/db"
-phones=$here/../../tools/pbx/phones
+phones=$here/../../tools/manager/pbx/phones
 cd /
 
 list=$("$phones") || die "fails on a host without the database"

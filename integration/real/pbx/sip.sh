@@ -6,7 +6,7 @@
 if [ -z "${OWN_NETWORK:-}" ] && unshare --net true 2> /dev/null; then OWN_NETWORK=1 exec unshare --net "$0" "$@"; fi
 . "$(dirname "$0")/../lib.sh"
 
-pbx=$(realpath "$here/../../tools/pbx")
+pbx=$(realpath "$here/../../tools/manager/pbx")
 pgbin=$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -n 1)
 tables=/usr/share/kamailio/postgres
 need_root

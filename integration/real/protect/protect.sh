@@ -21,11 +21,11 @@ set_up() {
     for n in pbx-a pbx-b pbx-w; do without_phone_system $n; done
     power_on pbx-a pbx-b pbx-w
     put pbx-w /usr/bin "$bin/repl-witness"
-    put pbx-w /usr/lib/systemd/system -m644 "$here"/../../tools/packages/witness/*.service
+    put pbx-w /usr/lib/systemd/system -m644 "$here"/../../tools/packaging/witness/*.service
     run pbx-w "systemctl enable --now repl-witness"
     for n in pbx-a pbx-b; do
         put $n /usr/sbin "$bin"/{repld,replctl}
-        put $n /usr/lib/systemd/system -m644 "$here"/../../tools/systemd/* "$here/protect/notes.service"
+        put $n /usr/lib/systemd/system -m644 "$here"/../../tools/packaging/systemd/* "$here/protect/notes.service"
         put $n /usr/local/bin "$here"/protect/{notes,interrupt}
         run $n "mkdir hooks && for p in systemctl rsync mount umount mkfs.ext4; do ln -s /usr/local/bin/interrupt hooks/\$p; done"
         run $n "useradd -r -N -u 500 notes && install -d -o notes $data '/opt/my notes' && ln -s '/opt/my notes' /etc/notes"
@@ -383,7 +383,7 @@ new_directory() {
 # record_facts HOST NAME COMMAND: with REFRESH=1, writes the facts for the unit tests of the plans
 record_facts() {
     on "$1" "$3 --facts" > "$T/$2.json" || die "no facts from: $3"
-    [ -z "${REFRESH:-}" ] || cp "$T/$2.json" "$here/../../tools/protect/src/protect/plan/facts/"
+    [ -z "${REFRESH:-}" ] || cp "$T/$2.json" "$here/../../tools/manager/protect/src/protect/plan/facts/"
 }
 plans() {
     record_facts pbx-a first "$protect"

@@ -23,7 +23,7 @@ set_up() {
     power_on "${machines[@]}"
     for n in "${machines[@]}"; do
         put "$n" /usr/sbin "$bin"/{repld,replctl}
-        put "$n" /usr/lib/systemd/system -m644 "$here"/../../tools/systemd/*
+        put "$n" /usr/lib/systemd/system -m644 "$here"/../../tools/packaging/systemd/*
         put "$n" /usr/local/bin "$here/protect/interrupt"
         # The hooks keep a stamp outside the volume, which would be a finding.
         grep -v /usr/local/bin "$here/protect/notes.service" | run "$n" "cat > /etc/systemd/system/notes.service" || exit

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Runs tools/package.sh on a minimal Debian that has only this machine's Rust. As root, it must
+# Runs tools/packaging/package.sh on a minimal Debian that has only this machine's Rust. As root, it must
 # install its tools, enable no service, and build every package. DEBIAN chooses the release.
 #
 #   fresh-debian.sh           packs the programs that are built already
@@ -36,14 +36,14 @@ refuses() { ! inside "${@:2}" && grep -q "$1" "$T/messages.log" || die "no refus
 # A link that begins with K marks a disabled service.
 enabled() { find "$root"/etc/systemd "$root"/etc/rc?.d -type l ! -name 'K[0-9]*' | sort; }
 
-refuses 'apt-get install .*debhelper.* rpm' setpriv --reuid nobody tools/package.sh
-refuses 'apt-get install .*debhelper.* rpm' NO_INSTALL=1 tools/package.sh
-refuses 'no cargo' PATH=/usr/bin tools/package.sh
+refuses 'apt-get install .*debhelper.* rpm' setpriv --reuid nobody tools/packaging/package.sh
+refuses 'apt-get install .*debhelper.* rpm' NO_INSTALL=1 tools/packaging/package.sh
+refuses 'no cargo' PATH=/usr/bin tools/packaging/package.sh
 [ ! -e "$root/usr/bin/dh" ] || die "a refused run has installed something"
 say "without root, with NO_INSTALL and without Rust, the script names everything that is missing"
 
 before=$(enabled)
-inside tools/package.sh || die "tools/package.sh"
+inside tools/packaging/package.sh || die "tools/packaging/package.sh"
 [ "$(enabled)" = "$before" ] || die "the installation has enabled a service: $(enabled | diff <(echo "$before") -)"
 [ ! -e "$root/usr/sbin/policy-rc.d" ] || die "later packages could not start their daemons"
 while read -r path; do [ -s "$root$path" ] || die "the output has more than the packages' paths: $path"; done < "$T/paths"

@@ -43,7 +43,7 @@ copy_of_this_system() {
 kinds=(deb)
 [ -z "$lint" ] || kinds+=(rpm)
 # Compression would take half of the build time.
-DPKG_DEB_COMPRESSOR_LEVEL=0 CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/package.sh" "${kinds[@]}" > "$T/package.log" 2>&1 || die "tools/package.sh"
+DPKG_DEB_COMPRESSOR_LEVEL=0 CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/packaging/package.sh" "${kinds[@]}" > "$T/package.log" 2>&1 || die "tools/packaging/package.sh"
 packages=$T/packages
 deb=$(echo "$packages"/replicator_*.deb)
 if [ -n "$lint" ]; then
@@ -62,7 +62,7 @@ check_release() {
     mkdir "$copy"
     (cd "$here/../.." && git ls-files -z | tar -c --null --ignore-failed-read -T -) | tar -x -C "$copy"
     commit() { git -C "$copy" add -A && git -C "$copy" -c user.name=test -c user.email=test@example.org commit -qm test; }
-    release() { MAINTAINER=$maintainer CARGO_TARGET_DIR=$T/release REPLICATOR_PROGRAMS=$bin "$copy/tools/package.sh" release witness > "$T/release.log" 2>&1; }
+    release() { MAINTAINER=$maintainer CARGO_TARGET_DIR=$T/release REPLICATOR_PROGRAMS=$bin "$copy/tools/packaging/package.sh" release witness > "$T/release.log" 2>&1; }
     git init -q "$copy"
     sed -i '1a ## Unreleased' "$copy/CHANGELOG.md" && commit
     ! release && grep -q 'CHANGELOG.md begins with' "$T/release.log" || die "a release that the changelog does not name"

@@ -37,6 +37,9 @@ compile_released() {
     mkdir -p "$source" "$released/ci/deps"
     # With the commit's times, cargo would take the current crates of the same version for the released ones.
     git -C "$root" archive "$commit" | tar xm -C "$source" || die "no sources of $commit"
+    # The scripts install these files of the release from today's paths.
+    (cd "$source/tools" && mkdir -p packaging pacemaker fence &&
+        ln -s ../systemd ../packages/witness packaging && ln -s ../ocf pacemaker && ln -s ../reset-when-fenced fence) || die "no links"
     if ! grep -q '^\[profile\.ci\]' "$source/Cargo.toml"; then
         sed -i -e '/^serde = /s/"derive"/"derive", "alloc"/' \
             -e 's/^tracing = .*/tracing = { version = "0.1", default-features = false, features = ["std"] }/' \

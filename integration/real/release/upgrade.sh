@@ -20,8 +20,8 @@ blocks packages "From source to the package" ../reference/packages
 sed -n '/^### Update with a move$/,/^### /s/^[0-9]\. Run `\(systemctl try-restart [^`]*\)`.*/\1/p' "$root/docs/guides/operate.md" > "$share/block-restart"
 [ -s "$share/block-restart" ] || die "docs/guides/operate.md has no restart step under \"Update with a move\""
 cp "$released/ci/"{repld,replctl,repl-fence} "$share/source/target/release/"
-rm -r "$share/source/tools"
-git -C "$root" archive "$commit" tools/systemd tools/reset-when-fenced | tar x -C "$share/source" || die "no units of $commit"
+rm -r "$share"/source/tools/*/*
+(cd "$released/source" && cp -rL --parents tools/packaging/systemd tools/fence/reset-when-fenced "$share/source") || die "no units of $commit"
 cp "$here/released.py" "$share/"
 
 boot_hosts upgrade

@@ -135,7 +135,7 @@ works_on_both_hosts() {
 
 record_facts() {
     [ -n "${REFRESH:-}" ] && [ "$active" = "$1" ] || return 0
-    on "$1" "replctl restore --facts" > "$here/../../tools/protect/src/protect/restore/tests/$2.json" || die "no facts"
+    on "$1" "replctl restore --facts" > "$here/../../tools/manager/protect/src/protect/restore/tests/$2.json" || die "no facts"
 }
 await_rescue() {
     wait_for 120 "the rescue has ended" on "$active" "[ ! -e /etc/systemd/system/replicator-rescue-pbx-restore.service ]"

@@ -54,7 +54,7 @@ released() {
     chmod 644 "$T/restic.env"
     unset "${!AWS_@}"
     a backup --enable --facts
-    [ -z "${REFRESH:-}" ] || sed "s|$T|/site|g" "$T/said.log" > "$here/../../tools/protect/src/backup/enable/facts.json"
+    [ -z "${REFRESH:-}" ] || sed "s|$T|/site|g" "$T/said.log" > "$here/../../tools/manager/protect/src/backup/enable/facts.json"
     a backup --enable
     expect_output "adopt unknown"
     grep -qx 'keep = "1d"' "$config" || die "the old retention is lost"

@@ -19,7 +19,7 @@ cat > "$T/phones.service" << 'END'
 ExecStart=/usr/bin/socat UDP4-RECVFROM:5060,bind=198.51.100.10,fork PIPE
 END
 put pbx-w /usr/bin "$bin/repl-witness"
-put pbx-w /usr/lib/systemd/system -m644 "$here"/../../tools/packages/witness/*.service
+put pbx-w /usr/lib/systemd/system -m644 "$here"/../../tools/packaging/witness/*.service
 run pbx-w "systemctl enable --now repl-witness"
 init="replctl init pbx --volume data=128MiB --start --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --repl-witness pbx-w=203.0.113.5"
 for n in pbx-a pbx-b; do
@@ -29,7 +29,7 @@ for n in pbx-a pbx-b; do
     done
     configure_trunk $n
     put $n /usr/sbin "$bin"/{repld,replctl}
-    put $n /usr/lib/systemd/system -m644 "$here"/../../tools/systemd/* "$T/phones.service"
+    put $n /usr/lib/systemd/system -m644 "$here"/../../tools/packaging/systemd/* "$T/phones.service"
     run $n "ip address add 198.18.0.1${number_of[$n]}/24 dev eth4 && mkdir /var/lib/phones && echo 0 > /calls && : > /counts"
     run $n "$init"
     init=$(init_for_others < "$T/commands.log")

@@ -3,7 +3,7 @@
 . "$(dirname "$0")/guest-systemd.sh"
 
 make_hosts
-run pbx-a "cp target/release/* /usr/sbin/ && cp tools/systemd/{repld,replicator-{failover,attach}}@.service /etc/systemd/system/"
+run pbx-a "cp target/release/* /usr/sbin/ && cp tools/packaging/systemd/{repld,replicator-{failover,attach}}@.service /etc/systemd/system/"
 sed -f $share/resize $share/block-2 > /etc/replicator/pbx.toml
 cat >> /etc/replicator/pbx.toml << 'END'
 lease_ms = 15000

@@ -68,7 +68,7 @@ caller=$(pid_of caller) supervisor=$(pid_of replicator-failover@pbx)
 wait_for 20 "the probe runs" test -s "$T/pbx-a/changes/probe"
 run pbx-a "! grep -vx '0 0 0' /probe"
 for pid in "$supervisor" "$(guards)"; do run pbx-a "ps -o cls=,ni= $pid | grep -E 'RR|-20' && grep 'VmLck:.*[1-9]' /proc/$pid/status"; done
-! grep -E '^CPU(Weight|Shares|Quota)' "$here"/../../tools/systemd/* || die "a unit turns on the cpu controller"
+! grep -E '^CPU(Weight|Shares|Quota)' "$here"/../../tools/packaging/systemd/* || die "a unit turns on the cpu controller"
 say "the supervisor and the guard have priority, and the probe has none"
 
 cut_cable pbx-a replication

@@ -26,7 +26,7 @@ ExecStart=/bin/sleep infinity
 ExecStop=/bin/sh -c 'while [ -e /hold ]; do sleep 0.1; done'
 END
 put pbx-a /usr/sbin "$bin"/{repld,replctl}
-put pbx-a /etc/systemd/system -m644 "$here"/../../tools/systemd/{repld,replicator-failover}@.service "$T/app.service"
+put pbx-a /etc/systemd/system -m644 "$here"/../../tools/packaging/systemd/{repld,replicator-failover}@.service "$T/app.service"
 put pbx-a /etc/replicator -m600 "$T/pbx.toml"
 run pbx-a "mkdir -p $undo && mkfs.ext4 -q -m 0 $undo.img 64M && mount -o loop $undo.img $undo"
 run pbx-a "replctl create && systemctl start repld@pbx && replctl promote --timeout 120"

@@ -34,7 +34,7 @@ create_nodes() {
     outside ip address add 2001:db8::fe/64 dev br1 nodad
     for n in "${names[@]}"; do
         put "$n" /usr/sbin "$bin"/{repld,replctl}
-        put "$n" /etc/systemd/system -m644 "$here"/../../tools/systemd/{repld,replicator-failover,replicator-web}@.service "$T"/units/*
+        put "$n" /etc/systemd/system -m644 "$here"/../../tools/packaging/systemd/{repld,replicator-failover,replicator-web}@.service "$T"/units/*
         put "$n" /etc/replicator -m600 "$T/pbx.toml"
         run "$n" "ip address add 2001:db8::${number_of[$n]}/64 dev eth1 nodad && replctl create && systemctl start repld@pbx"
     done

@@ -162,8 +162,8 @@ fn the_page_has_exactly_the_documented_metrics() {
     // Every name in the alerts and the dashboard must be a documented metric.
     for file in [
         "docs/reference/metrics.md",
-        "tools/monitoring/alerts.yml",
-        "tools/monitoring/dashboard.json",
+        "tools/packaging/monitoring/alerts.yml",
+        "tools/packaging/monitoring/dashboard.json",
     ] {
         let text = read(file);
         let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));

@@ -15,10 +15,10 @@ const HARMLESS: [&str; 7] = [
 
 #[test]
 fn every_shipped_unit_is_excluded_from_automatic_restarts_or_known_to_be_harmless() {
-    let tools = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools");
-    let config = std::fs::read_to_string(tools.join("packages/debian/repld.conf")).expect("read");
+    let packaging = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/packaging");
+    let config = std::fs::read_to_string(packaging.join("debian/repld.conf")).expect("read");
     let mut checked = 0;
-    for entry in std::fs::read_dir(tools.join("systemd")).expect("the units") {
+    for entry in std::fs::read_dir(packaging.join("systemd")).expect("the units") {
         let name = entry.expect("an entry").file_name();
         let Some(unit) = name.to_str().and_then(|name| name.strip_suffix(".service")) else {
             continue;

@@ -1,4 +1,4 @@
-//! A machine's service manager. It runs the product's units as their files in `tools/systemd` say,
+//! A machine's service manager. It runs the product's units as their files in `tools/packaging/systemd` say,
 //! and answers the stand-in for `systemctl`.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,7 @@
 # themselves each time, and the next run continues.
 add_directory /opt/killed
 on "$active" "replctl adjust --all --facts" > "$T/facts.json" || die "no facts"
-[ -z "${REFRESH:-}" ] || cp "$T/facts.json" "$here/../../tools/operate/src/rollout/plan/tests/new-directory.json"
+[ -z "${REFRESH:-}" ] || cp "$T/facts.json" "$here/../../tools/manager/operate/src/rollout/plan/tests/new-directory.json"
 mapfile -t steps < <(on "$active" "replctl adjust --all --dry-run" | sed -n 's/^  [0-9]*\. //p')
 [ ${#steps[@]} -ge 7 ] || die "too few steps: ${steps[*]}"
 for step in "${steps[@]}"; do

@@ -11,8 +11,8 @@ run "$active" "cd $dir && chown root: link && chmod 600 link && echo secret | te
 as "$standby" asterisk "cd $dir && sed -i '1i ; first' * && ln -sf \"\$(cat link)\"\$'\n' link"
 run "$standby" "grep 'now a link' <(replctl files edits)"
 on "$standby" "replctl files take --facts $dir" > "$T/facts.json" || die "no facts"
-[ -z "${REFRESH:-}" ] || cp "$T/facts.json" "$tools/protect/src/files/edits/facts.json"
-diff -I '"host"' "$tools/protect/src/files/edits/facts.json" "$T/facts.json" || die "the recorded facts are old: set REFRESH=1"
+[ -z "${REFRESH:-}" ] || cp "$T/facts.json" "$tools/manager/protect/src/files/edits/facts.json"
+diff -I '"host"' "$tools/manager/protect/src/files/edits/facts.json" "$T/facts.json" || die "the recorded facts are old: set REFRESH=1"
 
 fails "$standby" "nothing was changed.*it is a link.*chattr has locked" "replctl files take $dir/{link,locked}"
 run "$standby" "replctl files take --dry-run $dir/one && replctl files drop --dry-run $dir"

@@ -1,4 +1,4 @@
-//! Converts a core's view as `repld` and `tools/failover/src/observe.rs` do together.
+//! Converts a core's view as `repld` and `tools/manager/failover/src/observe.rs` do together.
 
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ use super::*;
 /// Installs the shipped unit in a temporary directory.
 fn installed() -> TempDir {
     let dir = TempDir::new().unwrap();
-    let unit = include_str!("../../../../../tools/systemd/repld@.service");
+    let unit = include_str!("../../../../../tools/packaging/systemd/repld@.service");
     fs::write(dir.path().join("repld@.service"), unit).unwrap();
     dir
 }
