@@ -139,8 +139,10 @@ words! {
     ///
     /// The core reports [`crate::view::Suspended`], which lacks `Fencing`: only the daemon runs the
     /// fence-peer handler.
+    #[derive(Default)]
     Suspended {
         /// I/O is not held.
+        #[default]
         No = "no",
         /// The lease has expired, or no majority is reachable.
         Quorum = "quorum",

@@ -18,7 +18,6 @@ use std::time::{Duration, Instant};
 use integration::{BOUND, MEMORY, Rng, Scene, await_disconnect, roomy, small, test_seed};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use repl_cluster::nbd_client::{Client, ClientError, Uri};
 use tempfile::TempDir;
 use tools::cluster::Spec;
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use integration::{BOUND, MIB, Scene, small};
-use repl_cluster::admin::Report;
+use repl_cluster::admin::Status;
 use repl_cluster::config::Config;
 use repl_cluster::node::points::Files;
 use replicator::types::VolumeId;
@@ -140,7 +140,7 @@ fn a_killed_cluster_of_each_level_keeps_its_data_lease_and_mark_and_gets_the_new
         let is_applied = store(&scene, C, "db") == written(&scene, "last", "db");
         assert!(!is_applied, "{release} must have records to replay");
         scene.cluster.start_all().expect("the nodes start");
-        let level_is = |level| move |status: &Report| status.feature_level == Some(level);
+        let level_is = |level| move |status: &Status| status.feature_level == Some(level);
         await_report(&mut scene, B, "the stored level", level_is(level));
         scene.promote(B);
         for node in [A, B, C] {

@@ -11,7 +11,7 @@ use repl_cluster::host::child::{self, Waited};
 use repl_cluster::host::unix;
 use repl_cluster::nbd_client::{Client, ClientError, Uri};
 use repl_nbd::NbdError;
-use tools::cluster::{Cluster, Spec};
+use tools::cluster::Spec;
 
 const A: usize = 0;
 const B: usize = 1;

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use std::thread::JoinHandle;
 
 use integration::{BOUND, Scene, programs, small};
-use repl_cluster::admin::lease::LeaseError;
 use repl_cluster::admin::{AdminError, ExitCode, Role};
 use repl_cluster::restart::{self, Options, RestartError, Restarted, STANDBY_FLAG};
 use tools::cluster::{Host, Spec, exit};

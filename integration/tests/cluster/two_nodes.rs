@@ -3,7 +3,7 @@
 //! (acknowledged writes are durable) holds at every step.
 
 use integration::{BOUND, Scene, roomy};
-use repl_cluster::admin::client::{Client, report_of};
+use repl_cluster::admin::client::{Client, status_of};
 use repl_cluster::admin::partner::Partner;
 use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::config::Config;
@@ -50,7 +50,7 @@ fn a_fence_counts_only_for_the_connection_that_it_names() {
     let mut scene = Scene::serving(two_nodes());
     let config = Config::load(scene.cluster.config()).expect("a config");
     let connection = || {
-        let report = report_of(&config.nodes[A]).expect("a report");
+        let report = status_of(&config.nodes[A]).expect("a report");
         Partner::of(&report).expect("a partner").connection
     };
     let is_accepted = |connection| {

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use integration::{BOUND, MIB, Scene, small};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::client::status_of;
 use repl_cluster::admin::undo::UndoState;
-use repl_cluster::admin::{Code, Health, Report};
+use repl_cluster::admin::{Code, Health, Status};
 use repl_cluster::config::Config;
 use tools::cluster::{Spec, exit};
 
@@ -59,10 +59,10 @@ fn adjust_confirmed(scene: &Scene) {
 }
 
 #[track_caller]
-fn await_report<T>(scene: &mut Scene, node: usize, pick: impl Fn(&Report) -> Option<T>) -> T {
+fn await_report<T>(scene: &mut Scene, node: usize, pick: impl Fn(&Status) -> Option<T>) -> T {
     let config = Config::load(scene.cluster.config()).expect("a config");
     let found = scene.cluster.wait("the status changes", BOUND, |_| {
-        let report = report_of(&config.nodes[node]).map_err(|error| error.to_string());
+        let report = status_of(&config.nodes[node]).map_err(|error| error.to_string());
         Ok(report.and_then(|report| pick(&report).ok_or_else(|| format!("{report:?}"))))
     });
     found.expect("the awaited status")
@@ -278,7 +278,7 @@ fn expired_data_leaves_the_file_and_its_space_stays_reserved() {
 #[test]
 fn a_node_without_its_file_is_degraded_but_counts_and_adjust_repairs_it() {
     let mut scene = scene(3, UNDO);
-    let has_failed = |report: &Report| {
+    let has_failed = |report: &Status| {
         let is_reported = report.has(Code::UndoFailed) && report.health == Health::Degraded;
         (is_reported && report.undo.as_ref()?.state == UndoState::Failed).then_some(())
     };

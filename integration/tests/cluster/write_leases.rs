@@ -5,9 +5,9 @@ use std::io::{Read, Write};
 use std::time::Duration;
 
 use integration::{BOUND, MEMORY, Scene, small};
-use repl_cluster::admin::client::{Client as Admin, report_of};
+use repl_cluster::admin::client::{Client as Admin, status_of};
 use repl_cluster::admin::lease::{self, Lease, LeaseError};
-use repl_cluster::admin::{ExitCode, Report};
+use repl_cluster::admin::{ExitCode, Status};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::nbd_client::claim::{self, OpenError};
 use repl_cluster::nbd_client::{Client, ClientRequest, Pipeline};
@@ -69,11 +69,11 @@ pub(crate) fn await_report(
     scene: &mut Scene,
     at: usize,
     what: &str,
-    condition: impl Fn(&Report) -> bool,
-) -> Report {
+    condition: impl Fn(&Status) -> bool,
+) -> Status {
     let node = node(scene, at);
     let report = scene.cluster.wait(what, BOUND, |_| {
-        Ok(match report_of(&node) {
+        Ok(match status_of(&node) {
             Ok(report) if condition(&report) => Ok(report),
             other => Err(format!("{other:?}")),
         })
@@ -107,7 +107,7 @@ fn a_claim_is_served_only_if_the_log_has_its_known_record() {
     let mut scene = Scene::serving(small());
     let lease = take(&scene, 0, false).expect("granted");
     let _first = connect(&mut scene, 0, &lease);
-    let known_in = |report: &Report| report.write_leases.first()?.known_record;
+    let known_in = |report: &Status| report.write_leases.first()?.known_record;
     let report = await_report(&mut scene, 0, "a record", |r| known_in(r).is_some());
     let known = known_in(&report).expect("a record");
     let mut lost = known;

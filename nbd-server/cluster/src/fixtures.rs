@@ -130,10 +130,10 @@ pub(crate) fn example() -> Status {
         strange_stores: Some(false),
         resync_lacks_room: Some(false),
         certificate_ends: None,
-        early: (),
         limits: Limits::default(),
         integrity: IntegrityStatus::default(),
         verify: VerifyStatus::default(),
+        ..Status::default()
     }
 }
 

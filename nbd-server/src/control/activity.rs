@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use data_path::channel::meters::{DiskFile, DiskKind, Histogram, RequestKind, Work};
-use repl_cluster::admin::Report;
+use repl_cluster::admin::Status;
 use repl_cluster::admin::activity::{Acknowledgements, Counters, Minute, Requests, Tally};
 use repl_cluster::admin::file_system::FileSystem;
 use repl_cluster::config::NodeRole;
@@ -96,7 +96,7 @@ impl Activity {
     /// Samples the meters until the daemon stops. `link` returns the state of a peer's connection.
     pub(super) async fn run(
         self: Rc<Self>,
-        report: impl Fn() -> Rc<Report>,
+        report: impl Fn() -> Rc<Status>,
         link: impl Fn(usize) -> LinkState,
     ) {
         self.cx.await_first_snapshot().await;

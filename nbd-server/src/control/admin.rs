@@ -15,7 +15,7 @@ use repl_cluster::admin::facts::Facts;
 use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::admin::repeats::Codec;
 use repl_cluster::admin::service::{ServiceRequest, ServiceView};
-use repl_cluster::admin::{AdminError, ExitCode, LineBuffer, Report, Status, changes, timestamp};
+use repl_cluster::admin::{AdminError, ExitCode, LineBuffer, Status, changes, timestamp};
 use repl_cluster::host::waiting::{Ticket, WaitingRoom};
 use repl_cluster::host::{clock, ticks};
 use tokio::sync::watch;
@@ -50,7 +50,7 @@ pub(super) enum Origin {
 /// Carries out the requests that a connection may make.
 pub(super) trait Handler {
     /// Returns the node's current status.
-    fn report(&self) -> Report;
+    fn report(&self) -> Status;
     /// Returns the latest facts of the node's host.
     fn facts(&self) -> Facts;
     /// Returns the state of the service.
@@ -230,7 +230,7 @@ impl Admin {
         let mut before: Option<Status> = None;
         let send = async || {
             if events {
-                let status = handler.report().status;
+                let status = handler.report();
                 let time = timestamp(SystemTime::now());
                 for event in changes(before.as_ref(), &status, &time) {
                     send_line(socket, &Response::Event(event)).await?;

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use repl_cluster::admin::facts::topics::MOUNTS;
 use repl_cluster::admin::remount::LastMounts;
-use repl_cluster::admin::{Judgement, Report, Role, Silence, SilenceKind, Status, path_faults};
+use repl_cluster::admin::{Judgement, Role, Silence, SilenceKind, Status, path_faults};
 use repl_cluster::host::alarms::alarm;
 
 use crate::control::common::Context;
@@ -68,7 +68,7 @@ impl Cluster {
         self.last_mounts.borrow().clone()
     }
 
-    fn note_mounts(&self, peers: &[&Report]) {
+    fn note_mounts(&self, peers: &[&Status]) {
         let primaries = peers.iter().filter(|peer| peer.role == Role::Primary);
         if let Some(primary) = primaries.max_by_key(|peer| peer.epoch)
             && let Some(devices) = primary.fact(&MOUNTS)
@@ -112,7 +112,7 @@ impl Cluster {
         all
     }
 
-    fn report_closed(&self, own: &Report, peers: &[&Report]) {
+    fn report_closed(&self, own: &Status, peers: &[&Status]) {
         let (config, mut findings) = (self.cx.config(), Vec::new());
         for report in peers {
             let node = config.node(&report.node).into_iter();
@@ -131,8 +131,8 @@ impl Cluster {
     /// gets those of the peers.
     pub(super) async fn run(
         self: Rc<Self>,
-        report: impl Fn() -> Report,
-        on_peer: impl Fn(&Report),
+        report: impl Fn() -> Status,
+        on_peer: impl Fn(&Status),
     ) {
         let (mut changed, mut outlines) = (self.cx.changes.subscribe(), Vec::new());
         while !self.cx.is_stopping() {
@@ -170,7 +170,7 @@ impl Cluster {
         }
     }
 
-    fn judge(&self, own: &Report, replies: &feeds::Replies) {
+    fn judge(&self, own: &Status, replies: &feeds::Replies) {
         let (config, now) = (self.cx.config(), Instant::now());
         let reply = |index| match index == self.cx.me {
             true => Some(Ok(own)),
@@ -212,7 +212,7 @@ impl Cluster {
 }
 
 /// The parts of a report whose change may have changed the other nodes too.
-fn outline(report: &Report) -> impl PartialEq + use<> {
+fn outline(report: &Status) -> impl PartialEq + use<> {
     let links = Vec::from_iter(report.peers.iter().map(|peer| peer.connection));
     (
         report.health,

@@ -189,7 +189,7 @@ impl Commands {
         let mut retries = 0;
         loop {
             let result = match command {
-                AdminCommand::Demote => self.demote(command.into()).await,
+                AdminCommand::Demote => self.demote(command).await,
                 _ => self.cx.execute(command).await,
             };
             let is_in_use = matches!(&result, Err(error) if error.code == ExitCode::InUse);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use data_path::channel::{ControlEnd, DataHandle, Stream, ToControl};
 use data_path::reactor::exec::FatalSignals;
 use nix::sys::signal::{SigSet, Signal};
-use repl_cluster::admin::Report;
+use repl_cluster::admin::Status;
 use repl_cluster::admin::protocol::Request;
 use repl_cluster::config::Config;
 use repl_cluster::host::alarms;
@@ -213,7 +213,7 @@ impl Daemon {
                 timeout_ms,
                 force: false,
             };
-            daemon.answer(promote, None).await.map(drop)
+            daemon.answer(promote).await.map(drop)
         });
     }
 
@@ -276,7 +276,7 @@ impl Daemon {
         runtime::spawn(Rc::clone(&self.activity).run(shared, link.clone()));
         let (daemon, backups) = (Rc::clone(self), Rc::clone(&self.backups));
         runtime::spawn(Rc::clone(&self.cluster).run(
-            move || Report {
+            move || Status {
                 facts: Some(daemon.facts()),
                 ..daemon.report()
             },

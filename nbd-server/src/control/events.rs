@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
-use repl_cluster::admin::{Event, EventKind, Report, Status, changes, repeats, timestamp};
+use repl_cluster::admin::{Event, EventKind, Status, changes, repeats, timestamp};
 use repl_cluster::host::ticks::tick;
 use serde_json::Value;
 
@@ -22,12 +22,12 @@ const VOLATILE_KEYS: [&str; 4] = [
 ];
 
 /// Records the changes of this node's status.
-pub(super) async fn run(cx: Rc<Context>, report: impl Fn() -> Rc<Report>) {
+pub(super) async fn run(cx: Rc<Context>, report: impl Fn() -> Rc<Status>) {
     let mut changed = cx.changes.subscribe();
     let mut before: Option<Status> = None;
     loop {
         changed.mark_unchanged();
-        let status = &report().status;
+        let status = &*report();
         if !before
             .as_mut()
             .is_some_and(|before| repeats::is_repeated_by(before, status))
@@ -108,7 +108,7 @@ mod tests {
         let recorded = bench.run(async {
             let shown = Rc::clone(&status);
             crate::control::runtime::spawn(run(Rc::clone(&bench.cx), move || {
-                Rc::new(shown.borrow().clone().into())
+                Rc::new(shown.borrow().clone())
             }));
             settle().await;
             for change in changes {

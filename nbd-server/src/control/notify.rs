@@ -13,7 +13,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use repl_cluster::admin::{Health, Report, faults};
+use repl_cluster::admin::{Health, Status, faults};
 use tokio::sync::Notify as Wakener;
 
 use crate::control::common::news::{Recovery, Sample};
@@ -139,7 +139,7 @@ impl Queue {
 /// Watches the node and the cluster until the daemon stops. `outage` returns each outage once.
 pub(super) async fn run(
     cx: Rc<Context>,
-    report: impl Fn() -> Report,
+    report: impl Fn() -> Status,
     sample: impl Fn() -> Option<Sample>,
     outage: impl AsyncFn() -> Option<Recovery> + 'static,
 ) {
@@ -345,7 +345,7 @@ mod tests {
         bench.run(async {
             runtime::spawn(run(
                 Rc::clone(&bench.cx),
-                || crate::fixtures::example().into(),
+                crate::fixtures::example,
                 || None,
                 async || None,
             ));
@@ -362,7 +362,7 @@ mod tests {
             (Code::DiskFull, Severity::Degraded),
         ];
         let findings = findings.map(|(code, severity)| Finding::new(code, severity, "x", ""));
-        let status = Report::merge(crate::fixtures::example(), findings.into());
+        let status = Status::merge(crate::fixtures::example(), findings.into());
         let message = Message::of_node(Some(Health::Down), &status);
         assert_eq!(message.sentence, "pbx on pbx-a is down: x; x");
         assert!(

@@ -216,7 +216,6 @@ impl StatusBuilder {
             }),
             resync_lacks_room: has_snapshot
                 .then(|| view.peers.iter().any(|p| p.sync.is_some_and(|s| s.full))),
-            early: (),
             limits: Limits {
                 journal: JournalStatus {
                     size: known(view.journal_bytes),
@@ -246,6 +245,7 @@ impl StatusBuilder {
                 sums_pages_lost: has_snapshot.then_some(view.integrity.sums_pages_lost),
             },
             verify: facts.verify.clone(),
+            ..Status::default()
         }
     }
 

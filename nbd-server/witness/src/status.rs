@@ -1,8 +1,6 @@
 //! Builds the status of one cluster's witness, in the form that `repld` has.
 
-use repl_cluster::admin::{
-    Connection, Diagnosis, Limits, PeerStatus, Report, SeqStatus, Status, faults,
-};
+use repl_cluster::admin::{Connection, Diagnosis, Limits, PeerStatus, SeqStatus, Status, faults};
 use repl_cluster::host::clock::now as boottime;
 use replicator::view::PeerView;
 
@@ -11,17 +9,17 @@ use super::registry::Registry;
 use super::seat;
 
 /// Returns the status with the codes for the verdict, or `None` if the cluster is closed.
-pub(super) fn report(registry: &Registry, cluster: &Cluster) -> Option<Report> {
+pub(super) fn report(registry: &Registry, cluster: &Cluster) -> Option<Status> {
     let mut diagnosis = Diagnosis::new(&cluster.diagnosis()?, |node| cluster.name_of(node));
     diagnosis.witness_cluster = Some(cluster.id.clone());
     let status = status(cluster)?;
     let disk = registry.disk_fault();
     let disk = disk.map(|fault| faults::witness_disk(&status.node, &fault));
     let copy = seat::finding(cluster);
-    Some(Report {
+    Some(Status {
         diagnosis: Some(diagnosis),
         votes: cluster.votes(),
-        ..Report::merge(status, Vec::from_iter(disk.into_iter().chain(copy)))
+        ..Status::merge(status, Vec::from_iter(disk.into_iter().chain(copy)))
     })
 }
 
@@ -64,7 +62,6 @@ fn status(cluster: &Cluster) -> Option<Status> {
         strange_stores: None,
         resync_lacks_room: None,
         certificate_ends: None,
-        early: (),
         limits: Limits {
             remote_connections: Some(cluster.readers.get()),
             remote_connections_max: Some(READERS_MAX),
@@ -73,6 +70,7 @@ fn status(cluster: &Cluster) -> Option<Status> {
         },
         integrity: Default::default(),
         verify: Default::default(),
+        ..Status::default()
     })
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use repl_cluster::admin::quorums::plain_quorum_of;
-use repl_cluster::admin::{Connection, Health, Membership, Report};
+use repl_cluster::admin::{Connection, Health, Membership, Status};
 use serde::{Deserialize, Serialize};
 
 use super::registry::{Entry, Registry};
@@ -62,7 +62,7 @@ impl Summary {
 
     /// The witness's own health is `ok` while it is part of a majority. Its operator has to know
     /// whether that majority would last without it.
-    fn add_absent_nodes(&mut self, status: &Report) {
+    fn add_absent_nodes(&mut self, status: &Status) {
         let quorum = plain_quorum_of(status);
         let peers = status.peers.iter();
         let peers: Vec<_> = peers
@@ -186,7 +186,7 @@ mod tests {
                 "connected": Vec::from_iter(peers.matches(['m', 'b'])),
             }))
             .unwrap();
-            summary.add_absent_nodes(&status.into());
+            summary.add_absent_nodes(&status);
             assert_eq!(
                 (summary.health, summary.needed),
                 (health, needed),

@@ -291,7 +291,7 @@ mod tests {
             (Some(false), Some(true), None),
             (None, Some(true), None),
         ] {
-            repld.change(|r| (r.status.quorum, r.status.peers[1].fenced) = (quorum, fenced));
+            repld.change(|r| (r.quorum, r.peers[1].fenced) = (quorum, fenced));
             assert_eq!(act(&options).ok(), code, "{quorum:?}, {fenced:?}");
         }
     }

@@ -270,7 +270,7 @@ fn send(node: &Node, request: &Request) -> Result<(), Failure> {
 /// Returns the status of the node's `repld`.
 fn status(node: &Node) -> Result<Box<Status>, Failure> {
     let answer = Client::connect_to(node)?.request(&Request::Status)?;
-    Ok(Box::new(report_in(answer)?.status))
+    Ok(Box::new(report_in(answer)?))
 }
 
 /// Returns the name and fence state of every node, this node first. `None` means unknown.

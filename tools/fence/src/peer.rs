@@ -257,7 +257,7 @@ mod tests {
         assert_eq!(call("", "2"), (Some(Answer::NotReached), 1));
         assert_eq!(call("pbx", "3"), (None, 0));
         assert_eq!(call("other", "1"), (None, 0));
-        repld.change(|r| (r.status.peers[0].role, r.status.limits.lease_ms) = (Role::Primary, 0));
+        repld.change(|r| (r.peers[0].role, r.limits.lease_ms) = (Role::Primary, 0));
         assert_eq!(call("pbx", "1"), (Some(Answer::IsPrimary), 0));
     }
 }

@@ -172,7 +172,7 @@ fn a_refused_confirmation_ends_the_fence_only_for_a_member() {
         (Some(Membership::Member), 1),
         (Some(Membership::Dropped), 2),
     ] {
-        repld.change(|r| r.status.peers[1].membership = membership);
+        repld.change(|r| r.peers[1].membership = membership);
         assert_eq!(
             exit_code_of(&site, "fence pbx-c --confirmed-off"),
             NOT_VERIFIED
@@ -190,7 +190,7 @@ fn the_list_of_fences_is_verified_only_with_a_quorum() {
         (Some(false), NOT_VERIFIED),
         (None, NOT_VERIFIED),
     ] {
-        repld.change(|r| r.status.quorum = quorum);
+        repld.change(|r| r.quorum = quorum);
         assert_eq!(exit_code_of(&site, "status"), code);
     }
 }

@@ -13,11 +13,11 @@ use repl_base::nodes::queries::{is_connected, remote_report};
 use repl_base::system::paths::{replace, text_or_empty};
 use repl_base::system::programs::{change, poll, replctl};
 use repl_base::system::tree::cannot;
-use repl_cluster::admin::client::{Client, report_of};
+use repl_cluster::admin::client::{Client, status_of};
 use repl_cluster::admin::partner::Partner;
 use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::admin::quorums::plain_quorum_of;
-use repl_cluster::admin::{Connection, DiskState, Report, Role, Status};
+use repl_cluster::admin::{Connection, DiskState, Role, Status};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::clock::now_ms;
 
@@ -39,7 +39,7 @@ const BOOT_WAIT: Duration = Duration::from_secs(60);
 pub struct Pair<'a> {
     config: &'a Config,
     node: &'a Node,
-    report: &'a Report,
+    report: &'a Status,
     partner: Partner,
     /// Pacemaker's configuration, once it was needed.
     cib: Option<Result<Element, Failure>>,
@@ -52,7 +52,7 @@ fn has_failed_disk(status: &Status) -> bool {
 
 /// Whether the other host was promoted by force. It then has the data that counts, and may serve
 /// without Pacemaker (F8).
-fn is_superseded(report: &Report) -> bool {
+fn is_superseded(report: &Status) -> bool {
     report.votes.superseded_by.is_some()
 }
 
@@ -69,7 +69,7 @@ fn start_detached(command: &mut Command) -> Result<(), Failure> {
 }
 
 impl<'a> Pair<'a> {
-    pub fn of(config: &'a Config, node: &'a Node, report: &'a Report) -> Option<Self> {
+    pub fn of(config: &'a Config, node: &'a Node, report: &'a Status) -> Option<Self> {
         Some(Self {
             config,
             node,
@@ -146,7 +146,7 @@ impl<'a> Pair<'a> {
         }
     }
 
-    fn partners_report(&self) -> Option<Report> {
+    fn partners_report(&self) -> Option<Status> {
         let (_, partner) = self.config.node(&self.partner.name).ok()?;
         remote_report(self.config, self.node, partner)
     }
@@ -164,7 +164,7 @@ impl<'a> Pair<'a> {
             connection: self.partner.connection.clone(),
         };
         let is_closed =
-            || report_of(self.node).is_ok_and(|r| !is_connected(&r, &self.partner.name));
+            || status_of(self.node).is_ok_and(|r| !is_connected(&r, &self.partner.name));
         poll(CLOSE_WAIT, PAUSE, is_closed, |is_closed| *is_closed);
         match Client::connect_to(self.node)?.request(&request)? {
             Response::Done { .. } => Ok(()),
@@ -218,7 +218,7 @@ fn is_managed(graph: &Graph<'_>, partner: &str) -> bool {
 }
 
 /// Whether this node has continued alone, while Corosync waits for the other host after a boot.
-fn is_held_back(config: &Config, report: &Report) -> bool {
+fn is_held_back(config: &Config, report: &Status) -> bool {
     let quorum = plain_quorum_of(report);
     config.nodes.len() == 2
         && quorum.votes().all == 1
@@ -229,7 +229,7 @@ fn is_held_back(config: &Config, report: &Report) -> bool {
 
 /// Starts [`end_wait`] in the background if this node is held back. A probe calls this, because no
 /// other action runs without quorum.
-pub fn on_probe(config: &Config, node: &Node, report: &Report) -> Result<(), Failure> {
+pub fn on_probe(config: &Config, node: &Node, report: &Status) -> Result<(), Failure> {
     match is_held_back(config, report) {
         true => start_detached(replctl(config, node).args(["ocf", "end-wait"])),
         false => Ok(()),
@@ -249,7 +249,7 @@ fn has_only_our_service(graph: &Graph<'_>) -> bool {
 
 /// Gives the only voter Corosync's quorum, unless the other host appears in time (F7).
 pub fn end_wait(config: &Config, node: &Node) -> Result<(), Failure> {
-    let is_alone = || report_of(node).is_ok_and(|report| is_held_back(config, &report));
+    let is_alone = || status_of(node).is_ok_and(|report| is_held_back(config, &report));
     poll(BOOT_WAIT, TOOL_LIMIT, is_alone, |is_alone| !is_alone);
     let cib = cib::resolved(&Cib::LIVE.with_status(TOOL_LIMIT)?);
     let may_fence = |graph: &Graph<'_>| {

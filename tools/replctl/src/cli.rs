@@ -33,7 +33,7 @@ use repl_base::ui::explain;
 use repl_base::ui::help::usage_text;
 use repl_base::ui::output::{is_brief, print, set_brief};
 use repl_cluster::admin::ExitCode;
-use repl_cluster::admin::client::{Client, report_of};
+use repl_cluster::admin::client::{Client, status_of};
 use repl_cluster::admin::protocol::Request;
 use repl_cluster::config::{Config, DEFAULT_FILE, Node};
 use repl_failover as failover;
@@ -395,7 +395,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::Disconnect { peer } => {
             let peer = known_peer(config, node, peer)?;
             if confirm::is_interactive() {
-                confirm::disconnect(config, &report_of(node)?, &peer)?;
+                confirm::disconnect(config, &status_of(node)?, &peer)?;
             }
             send(node, &Request::Disconnect { peer })
         }

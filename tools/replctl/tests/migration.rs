@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use repl_cluster::admin::protocol::{Request, Response};
-use repl_cluster::admin::{AdminError, ExitCode, Report, to_line};
+use repl_cluster::admin::{AdminError, ExitCode, Status, to_line};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tools::cluster::Port;
@@ -72,7 +72,7 @@ impl Host {
     /// requests that it gets.
     fn serve(&self, status: Value, refused: &'static str) -> Receiver<Request> {
         let listener = UnixListener::bind(self.dir.path().join("a/admin.sock")).expect("a socket");
-        let report: Report = serde_json::from_value(status).expect("a status");
+        let report: Status = serde_json::from_value(status).expect("a status");
         let (sender, requests) = channel();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -101,7 +101,7 @@ impl Host {
     }
 }
 
-fn answer(mut stream: &UnixStream, report: &Report, refused: &str, requests: &Sender<Request>) {
+fn answer(mut stream: &UnixStream, report: &Status, refused: &str, requests: &Sender<Request>) {
     for line in BufReader::new(stream).lines().map_while(Result::ok) {
         let response = match serde_json::from_str(&line).expect("a request") {
             Request::Watch => return,

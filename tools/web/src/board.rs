@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use repl_cluster::admin::activity::Minute;
 use repl_cluster::admin::points::Offer;
-use repl_cluster::admin::{Report, Silence};
+use repl_cluster::admin::{Silence, Status};
 use repl_cluster::config::{Config, Node};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -21,7 +21,7 @@ const FIRST_ANSWERS: Duration = Duration::from_millis(1500);
 #[derive(Debug, Clone, Default)]
 pub(super) struct NodeInfo {
     /// The status report from the node's `repld`, or the reason why the request failed.
-    pub(super) disk: Option<Result<Arc<Report>, Silence>>,
+    pub(super) disk: Option<Result<Arc<Status>, Silence>>,
     /// The report from the node's web server, or the reason why the request failed.
     pub(super) host: Option<Result<Arc<Facts>, String>>,
     /// The node's I/O by minute, the current minute first. Empty if it is not known.

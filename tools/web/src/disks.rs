@@ -8,7 +8,7 @@ use repl_cluster::admin::activity::Minute;
 use repl_cluster::admin::client::Client;
 use repl_cluster::admin::feed::Look;
 use repl_cluster::admin::protocol::{Request, Response};
-use repl_cluster::admin::{Report, Silence};
+use repl_cluster::admin::{Silence, Status};
 use repl_cluster::config::Config;
 
 use super::board::Board;
@@ -59,12 +59,12 @@ fn ask(
     me: usize,
     node: usize,
     connection: Option<Connection>,
-) -> Result<(Connection, Report), Silence> {
+) -> Result<(Connection, Status), Silence> {
     let mut connection = connection.unwrap_or_default();
     let is_due = connection
         .hour_read_at
         .is_none_or(|at| at.elapsed() >= HOUR_EVERY);
-    let last_hour = |client: &mut Client, report: &Report| {
+    let last_hour = |client: &mut Client, report: &Status| {
         // A node closes the connection after a request that it does not know.
         if !is_due || report.file_systems.is_none() {
             return Ok(None);

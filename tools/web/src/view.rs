@@ -17,7 +17,7 @@ mod verdict;
 
 use maud::{DOCTYPE, Markup, html};
 use repl_cluster::admin::primary::primary_among;
-use repl_cluster::admin::{Judgement, Report, Status};
+use repl_cluster::admin::{Judgement, Status};
 
 use self::text::name;
 use super::board::{Board, NodeInfo};
@@ -35,17 +35,17 @@ pub(super) struct Controls<'a> {
 }
 
 /// Returns a node's report, if it answered.
-fn report(info: &NodeInfo) -> Option<&Report> {
+fn report(info: &NodeInfo) -> Option<&Status> {
     info.disk.as_ref()?.as_deref().ok()
 }
 
 /// Returns the status in that report.
 fn status(info: &NodeInfo) -> Option<&Status> {
-    Some(report(info)?)
+    report(info)
 }
 
 /// Returns the reports of the nodes that answered.
-fn reports(infos: &[NodeInfo]) -> impl Iterator<Item = &Report> {
+fn reports(infos: &[NodeInfo]) -> impl Iterator<Item = &Status> {
     infos.iter().filter_map(report)
 }
 

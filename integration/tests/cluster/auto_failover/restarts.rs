@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
-use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::client::status_of;
 use repl_cluster::config::Config;
 use tools::cluster::Host;
 
@@ -88,7 +88,7 @@ impl Installed {
     /// Returns how much is left of the reservation that node 1 has granted.
     fn reserved_ms(&self) -> Option<u64> {
         let config = Config::load(self.scene().cluster.config()).expect("the config");
-        Some(report_of(&config.nodes[1]).ok()?.restart?.left_ms)
+        Some(status_of(&config.nodes[1]).ok()?.restart?.left_ms)
     }
 
     fn until(&self, what: &str, is: impl Fn() -> bool) {

@@ -1,8 +1,8 @@
 //! The only member continues without the witness. The simulator has the rules; these tests cover the
 //! setting, the verdict and the confirmation.
 
-use repl_cluster::admin::Report;
-use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::Status;
+use repl_cluster::admin::client::status_of;
 
 use super::*;
 
@@ -18,9 +18,9 @@ fn pair(witness: &Witness) -> Scene {
     serving_with(witness, spec).0
 }
 
-fn report(cluster: &Cluster) -> Report {
+fn report(cluster: &Cluster) -> Status {
     let config = Config::load(cluster.config()).expect("a config");
-    report_of(config.node("pbx-a").expect("a node").1).expect("a report")
+    status_of(config.node("pbx-a").expect("a node").1).expect("a report")
 }
 
 #[track_caller]

@@ -3,7 +3,7 @@
 //! - [`Code`] lists the codes. `status`, `check`, the metrics and `[notify]` all use them.
 //! - [`Code::entry`] is a code's section of `docs/reference/messages.md`.
 //! - [`faults`] and [`load`] have the text and the advice of each finding of the daemon.
-//! - [`Report::codes`] gives the core's states their codes.
+//! - [`Status::codes`] gives the core's states their codes.
 //!
 //! To add a code, add it below and give it a section at the same position in the manual.
 
@@ -22,7 +22,7 @@ mod tests;
 
 use replicator::status::ailment::Ailment;
 
-use super::{Connection, Diagnosis, DiskState, Finding, Report, Status, Suspended};
+use super::{Connection, Diagnosis, DiskState, Finding, Status, Suspended};
 use crate::config::Config;
 
 /// Defines [`Code`] from pairs of a variant and its name.
@@ -206,7 +206,7 @@ fn entries() -> impl Iterator<Item = (&'static str, &'static str)> {
     sections.filter_map(|section| section.split_once('\n'))
 }
 
-impl Report {
+impl Status {
     /// Returns the codes of the node's state, worst first, followed by those of its findings.
     #[must_use]
     pub fn codes(&self, config: &Config) -> Vec<Code> {

@@ -15,9 +15,7 @@ pub use super::client_error::ClientError;
 use super::protocol::{Request, Response};
 use super::repeats::Codec;
 use super::votes::{DECISION_TIMEOUT, Decision};
-use super::{
-    AdminError, Finding, LineBuffer, LineError, Report, Silence, Status, lookup, remote, to_line,
-};
+use super::{AdminError, Finding, LineBuffer, LineError, Silence, Status, lookup, remote, to_line};
 use crate::config::{Config, Node};
 use crate::host::lock::{self, User};
 use crate::host::unix;
@@ -204,7 +202,7 @@ impl Client {
 
     /// Makes repeated requests and answers cheap, if the node can do so. `report` must have come
     /// on this connection, and no request may be open.
-    pub fn omit_repeats(&mut self, report: &Report) -> Result<(), ClientError> {
+    pub fn omit_repeats(&mut self, report: &Status) -> Result<(), ClientError> {
         let is_supported = report
             .diagnosis
             .as_ref()
@@ -480,18 +478,10 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
 /// # Errors
 /// Fails if the node cannot be reached, or answers with anything but a status.
 pub fn status_of(node: &Node) -> Result<Status, ClientError> {
-    report_of(node).map(|report| report.status)
-}
-
-/// The status of a node, with its findings.
-///
-/// # Errors
-/// As [`status_of`].
-pub fn report_of(node: &Node) -> Result<Report, ClientError> {
     report_on(Client::connect_to(node)?)
 }
 
-fn report_on(mut client: Client) -> Result<Report, ClientError> {
+fn report_on(mut client: Client) -> Result<Status, ClientError> {
     match client.request(&Request::Status)? {
         Response::Status(report) => Ok(*report),
         _ => Err(ClientError::Closed),
@@ -523,5 +513,5 @@ pub fn set_findings(
 /// # Errors
 /// As [`status_of`].
 pub fn status(path: &Path) -> Result<Status, ClientError> {
-    report_on(Client::connect(path)?).map(|report| report.status)
+    report_on(Client::connect(path)?)
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::client::{Client, ClientError};
 use super::facts::Facts;
 use super::protocol::{Request, Response};
-use super::{Report, Role, Silence, SilenceKind};
+use super::{Role, Silence, SilenceKind, Status};
 
 /// How long a node waits for its observers before it answers with their earlier results.
 pub const OBSERVERS_WAIT: Duration = Duration::from_secs(1);
@@ -19,7 +19,7 @@ const PAUSE_STEP: Duration = Duration::from_secs(1);
 const WATCH_RENEWAL: Duration = Duration::from_secs(5);
 
 /// A node's report, or the reason why there is none.
-pub type Reply = Result<Report, Silence>;
+pub type Reply = Result<Status, Silence>;
 
 /// The age of the findings and facts in an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +65,7 @@ pub fn ask(client: &mut Client, look: Look) -> Reply {
 ///
 /// # Errors
 /// The reason why the node has stopped answering.
-pub fn add_facts(client: &mut Client, report: &mut Report, look: Look) -> Result<(), ClientError> {
+pub fn add_facts(client: &mut Client, report: &mut Status, look: Look) -> Result<(), ClientError> {
     let has_facts = report.role != Role::Witness;
     let facts = match look {
         _ if !report.can_push() => None,
@@ -82,7 +82,7 @@ pub fn add_facts(client: &mut Client, report: &mut Report, look: Look) -> Result
 ///
 /// # Errors
 /// The reason why the node has stopped answering.
-pub fn renew(client: &mut Client, report: &mut Report) -> Result<Option<Facts>, ClientError> {
+pub fn renew(client: &mut Client, report: &mut Status) -> Result<Option<Facts>, ClientError> {
     if !report.can_push() {
         return Ok(None);
     }
@@ -160,7 +160,7 @@ pub fn follow(
 /// connection shows why it has ended. Returns `false` if `deliver` has.
 fn stream(
     mut client: Client,
-    first: Report,
+    first: Status,
     pace: Pace,
     deliver: &mut impl FnMut(Reply) -> bool,
 ) -> bool {

@@ -2,29 +2,19 @@
 //! the replication.
 //!
 //! `repld` merges its findings into `health`, `health_reason` and `notice`, so a program that reads
-//! only a [`Status`] shows them too. A [`Report`] also carries them as a list.
+//! only those shows them too. A [`Status`] also carries them as a list.
 
 use std::fmt;
-use std::ops::Deref;
 
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::backup::BackupStatus;
-use super::facts::{Facts, Topic};
-use super::file_system::FileSystem;
 use super::line::bounded_line;
 use super::offer::Drills;
-use super::paths::PathStatus;
 use super::placement::{Reach, Route};
 use super::remount::Remount;
 use super::service::{Phase, ServiceView};
-use super::undo::UndoStatus;
 use super::verdict::texts::Notice;
-use super::votes::Votes;
-use super::{
-    Advice, Code, Diagnosis, Health, RestartStatus, Status, WriteLeaseStatus, WriterStatus,
-};
+use super::{Advice, Code, Health, Status};
 
 /// The most findings in a report. With the limits below, a report always fits into one line.
 const FINDINGS_MAX: usize = 12;
@@ -173,67 +163,7 @@ pub struct UnlistedNode {
     pub holds_data: bool,
 }
 
-/// A status and its findings. In JSON it is the status with more keys, which version 0.1 ignores.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Report {
-    /// The status. Its health and texts already include the findings.
-    #[serde(flatten)]
-    pub status: Status,
-    /// The findings, the worst first. A node of version 0.1 reports none.
-    #[serde(default)]
-    pub findings: Vec<Finding>,
-    /// Nodes that were removed from the config file without `replctl drop`.
-    #[serde(default)]
-    pub unlisted_nodes: Vec<UnlistedNode>,
-    /// The write leases that are in force, sorted by volume.
-    #[serde(default)]
-    pub write_leases: Vec<WriteLeaseStatus>,
-    /// The writers of the volumes that this node serves, sorted by volume.
-    #[serde(default)]
-    pub writers: Vec<WriterStatus>,
-    /// The file systems that are mounted from the volumes on this host. Null from `repl-witness`,
-    /// and from a version that has neither them nor the requests `counters` and `last-hour`.
-    #[serde(default)]
-    pub file_systems: Option<Vec<FileSystem>>,
-    /// The undo file. Null from `repl-witness`, and from a version without undo.
-    #[serde(default)]
-    pub undo: Option<UndoStatus>,
-    /// The reservation for a restart of this node or another one; null if there is none.
-    #[serde(default)]
-    pub restart: Option<RestartStatus>,
-    /// When this program started, in milliseconds since the host booted. A restart in place changes
-    /// it. Null from a version without write leases.
-    #[serde(default)]
-    pub started_ms: Option<u64>,
-    /// The state of the service. Null from a witness, and from a version without maintenance.
-    #[serde(default)]
-    pub service: Option<ServiceState>,
-    /// The results of backups. Null without `[backup]`, and from a witness.
-    #[serde(default)]
-    pub backup: Option<BackupStatus>,
-    /// The reasons why votes do not count.
-    #[serde(default)]
-    pub votes: Votes,
-    /// The codes behind the health reason. Null from a version that has only the text.
-    #[serde(default)]
-    pub diagnosis: Option<Diagnosis>,
-    /// For how long frames from a majority have arrived without a gap, in milliseconds; 0 during a
-    /// gap. Null from a version that does not measure this.
-    #[serde(default)]
-    pub majority_contact_ms: Option<u64>,
-    /// The paths to the peers that have several addresses.
-    #[serde(default)]
-    pub paths: Vec<PathStatus>,
-    /// The name of the data thread's engine. Null from `repl-witness`, and from a version that has
-    /// only io_uring.
-    #[serde(default)]
-    pub io_engine: Option<String>,
-    /// The facts of the node's host, if they were asked for. They travel in a message of their own.
-    #[serde(skip)]
-    pub facts: Option<Facts>,
-}
-
-impl Report {
+impl Status {
     /// Merges findings into a status that does not include them yet.
     #[must_use]
     pub fn merge(mut status: Status, mut findings: Vec<Finding>) -> Self {
@@ -259,70 +189,7 @@ impl Report {
         status.health = reasons[0].0;
         status.health_reason = join(reasons.into_iter().map(|(_, reason)| reason));
         status.notice = join(notices.into_iter());
-        Self {
-            findings,
-            ..Self::from(status)
-        }
-    }
-
-    /// The leases that lock volumes for an unfinished rewind.
-    pub fn rewinds(&self) -> impl Iterator<Item = &WriteLeaseStatus> {
-        self.write_leases.iter().filter(|lease| lease.rewinding)
-    }
-
-    /// Whether the node pushes its facts and the state of its service. `repl-witness` does not.
-    #[must_use]
-    pub fn can_push(&self) -> bool {
-        self.diagnosis.as_ref().is_some_and(|codes| codes.can_push)
-    }
-
-    /// Returns a fact of the node's host, unless it is unknown or was not asked for.
-    pub fn fact<T: DeserializeOwned>(&self, topic: &Topic<T>) -> Option<T> {
-        self.facts.as_ref()?.get(topic).ok()
-    }
-
-    /// The state of the service on the node's host. `None` if no `auto-failover` reports there.
-    pub(crate) fn phase(&self) -> Option<Phase> {
-        self.service.as_ref()?.phase
-    }
-
-    /// Whether there is a finding with this code.
-    #[must_use]
-    pub fn has(&self, code: Code) -> bool {
-        self.findings.iter().any(|own| own.code == code.name())
-    }
-}
-
-/// A report without findings.
-impl From<Status> for Report {
-    fn from(status: Status) -> Self {
-        Self {
-            status,
-            findings: Vec::new(),
-            unlisted_nodes: Vec::new(),
-            write_leases: Vec::new(),
-            writers: Vec::new(),
-            file_systems: None,
-            undo: None,
-            restart: None,
-            started_ms: None,
-            service: None,
-            backup: None,
-            votes: Votes::default(),
-            diagnosis: None,
-            majority_contact_ms: None,
-            paths: Vec::new(),
-            io_engine: None,
-            facts: None,
-        }
-    }
-}
-
-impl Deref for Report {
-    type Target = Status;
-
-    fn deref(&self) -> &Status {
-        &self.status
+        Self { findings, ..status }
     }
 }
 
@@ -436,16 +303,16 @@ mod tests {
             .into();
         let worn = finding(Severity::Degraded, "worn");
         assert_eq!(
-            Report::merge(status.clone(), vec![worn]).notice,
+            Status::merge(status.clone(), vec![worn]).notice,
             status.notice
         );
         let moving = Finding::new(Code::DrbdMove, Severity::Degraded, "switched", "look first");
-        assert_eq!(Report::merge(status, vec![moving]).notice, "expires");
+        assert_eq!(Status::merge(status, vec![moving]).notice, "expires");
     }
 
     #[test]
     fn the_worst_cause_sets_the_health_and_comes_first() {
-        let report = Report::merge(example(), vec![finding(Severity::Notice, "soon")]);
+        let report = Status::merge(example(), vec![finding(Severity::Notice, "soon")]);
         assert_eq!((report.health, &*report.health_reason), (Health::Ok, ""));
         assert_eq!(report.notice, "soon; type this");
 
@@ -455,7 +322,7 @@ mod tests {
             finding(Severity::Degraded, "worn"),
             finding(Severity::Down, "dead"),
         ];
-        let report = Report::merge(status, findings);
+        let report = Status::merge(status, findings);
         assert_eq!(report.health, Health::Down);
         let reason = "dead; type this; worn; type this; b is behind";
         assert_eq!(report.health_reason, reason);
@@ -485,7 +352,7 @@ mod tests {
             .cycle()
             .take(100)
             .collect();
-        let report = Report::merge(example(), findings);
+        let report = Status::merge(example(), findings);
         assert!(to_line(&protocol::Response::Status(report.into())).is_some());
     }
 
@@ -496,7 +363,7 @@ mod tests {
         let mut status = example();
         (status.health, status.health_reason) = (Health::Down, "alone; connect it".into());
         status.notice = "own".into();
-        let report = Report::merge(status, findings);
+        let report = Status::merge(status, findings);
         assert_eq!(
             (report.findings.len(), report.health),
             (FINDINGS_MAX, Health::Down)

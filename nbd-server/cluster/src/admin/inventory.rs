@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Code, Report};
+use super::{Code, Status};
 
 /// The most units, and the most accounts, in one query.
 pub const NAMES_MAX: usize = 256;
@@ -178,7 +178,7 @@ pub struct Inventory {
 
 /// Whether a node's report asks for `replctl protect` on `host`.
 #[must_use]
-pub fn awaits_protect(report: &Report, host: &str) -> bool {
+pub fn awaits_protect(report: &Status, host: &str) -> bool {
     let findings = report.findings.iter();
     let open = findings.filter(|finding| finding.code() == Some(Code::Unprotected));
     open.flat_map(|finding| &finding.advice)

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Report;
+use super::Status;
 use crate::config::Config;
 
 /// Whether a node needs votes as the only member.
@@ -29,14 +29,14 @@ impl LastHost {
 
     /// Returns `None` for a report without a diagnosis.
     #[must_use]
-    pub fn of(report: &Report) -> Option<Self> {
+    pub fn of(report: &Status) -> Option<Self> {
         report.diagnosis.as_ref()?.last_host
     }
 
     /// Returns the hosts that may serve alone, unseen by the node of `report`. An operator must
     /// confirm that each is off before that node is promoted by force.
     #[must_use]
-    pub fn unseen<'a>(config: &'a Config, report: &Report) -> Vec<&'a str> {
+    pub fn unseen<'a>(config: &'a Config, report: &Status) -> Vec<&'a str> {
         let has_setting = config.continues_alone || Self::of(report).is_some_and(|n| n.is_wanted);
         let is_seen = |name: &str| name == report.node || report.reaches(name);
         let hosts = config.data_nodes().filter(|node| !node.gone);

@@ -66,7 +66,7 @@ pub use catalogue::{backups, faults, load, networks, provider};
 pub use data_path::channel::{AdminError, ExitCode, UnknownExitCode};
 pub use diagnosis::Diagnosis;
 pub use event::{Event, EventKind, EventObject, changes, timestamp};
-pub use finding::{Finding, Report, Severity, UnlistedNode};
+pub use finding::{Finding, Severity, UnlistedNode};
 pub use line::bounded_line;
 pub use line::{LineBuffer, LineError};
 pub use replicator::status::{

@@ -1,6 +1,6 @@
 //! The other of two voters, as a report shows it. Nothing here is an interface of this crate.
 
-use super::Report;
+use super::Status;
 use super::quorums::plain_quorum_of;
 
 /// The two ways to make two hosts fail over, for every message that says that they do not.
@@ -20,7 +20,7 @@ pub struct Partner {
 impl Partner {
     /// Returns `None` unless the node is one of two voters.
     #[must_use]
-    pub fn of(report: &Report) -> Option<Self> {
+    pub fn of(report: &Status) -> Option<Self> {
         let diagnosis = report.diagnosis.as_ref()?;
         let count = diagnosis.partner_connections?;
         Some(Self {

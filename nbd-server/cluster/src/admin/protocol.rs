@@ -12,7 +12,7 @@ use super::inventory::{Inventory, Query};
 use super::points::{Closest, Offer, Wanted};
 use super::room::{Need, Outlook};
 use super::votes::Decision;
-use super::{AdminError, Event, ExitCode, Finding, Report, service};
+use super::{AdminError, Event, ExitCode, Finding, Status, service};
 
 /// A request, in the form in which it travels over the socket.
 ///
@@ -461,13 +461,13 @@ impl Request {
 )]
 pub enum Response {
     /// The answer to `status` and `watch`.
-    Status(Box<Report>),
+    Status(Box<Status>),
     /// The answer to `await-news`.
     News {
         /// The time from the request's arrival until just before the status was built.
         waited_ms: u64,
         /// The node's status.
-        status: Box<Report>,
+        status: Box<Status>,
         /// The orders and the planned move, without the caller's own report.
         view: service::ServiceView,
     },

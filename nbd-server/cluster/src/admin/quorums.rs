@@ -4,22 +4,22 @@ use quorum::{Presence, Quorum, Rules, Seat};
 use replicator::view::votes::Share;
 
 use super::last_host::LastHost;
-use super::{Report, Role, Status, UnlistedNode};
+use super::{Role, Status, UnlistedNode};
 use crate::config::Config;
 
 /// The quorum as the reporting node sees it. Each connected peer is fully present.
 #[must_use]
-pub fn quorum_of<'a>(config: &Config, report: &'a Report) -> Quorum<&'a str> {
+pub fn quorum_of<'a>(config: &Config, report: &'a Status) -> Quorum<&'a str> {
     with_rules(report, rules(config, Some(report)))
 }
 
 /// Like [`quorum_of`], for a caller that only counts, and relies on no drop and no exemption.
 #[must_use]
-pub fn plain_quorum_of(report: &Report) -> Quorum<&str> {
+pub fn plain_quorum_of(report: &Status) -> Quorum<&str> {
     with_rules(report, Rules::default())
 }
 
-fn with_rules(report: &Report, rules: Rules) -> Quorum<&str> {
+fn with_rules(report: &Status, rules: Rules) -> Quorum<&str> {
     let seats = listed_seats(report).chain(report.unlisted_nodes.iter().map(unlisted_seat));
     Quorum::new(seats, report.primary.as_deref(), rules).with_shares(&shares(report))
 }
@@ -34,7 +34,7 @@ pub(super) fn quorum_of_status(status: &Status) -> Quorum<&str> {
 }
 
 /// The nodes that the reporting node counts, if it reports them.
-pub(super) fn shares(report: &Report) -> Vec<(&str, Share)> {
+pub(super) fn shares(report: &Status) -> Vec<(&str, Share)> {
     let Some(diagnosis) = &report.diagnosis else {
         return Vec::new();
     };
@@ -64,7 +64,7 @@ pub(super) fn unlisted_seat(node: &UnlistedNode) -> Seat<&str> {
 }
 
 /// Only the Primary's own `report` shows its exemption.
-pub(super) fn rules(config: &Config, report: Option<&Report>) -> Rules {
+pub(super) fn rules(config: &Config, report: Option<&Status>) -> Rules {
     let last_host = report.and_then(LastHost::of).unwrap_or_default();
     Rules {
         may_drop: config.policy.drop_after_ms > 0,

@@ -264,7 +264,7 @@ pub(super) fn confirm_stopped(
 }
 
 /// A forced promotion. The caller names the loss.
-pub(super) fn force(config: &Config, survivor: &super::Report, condition: &str) -> Advice {
+pub(super) fn force(config: &Config, survivor: &super::Status, condition: &str) -> Advice {
     let text = format!("only {condition}, continue with this copy alone");
     let mut answers = super::last_host::LastHost::unseen(config, survivor);
     answers.insert(0, &config.resource);

@@ -35,6 +35,7 @@ fn set_status_times(status: &mut Status, times: StatusTimes) {
 /// Gives `last` the times of `new`, and returns whether the two are equal then.
 pub fn is_repeated_by(last: &mut Status, new: &Status) -> bool {
     set_status_times(last, status_times(new));
+    last.majority_contact_ms = new.majority_contact_ms;
     last == new
 }
 
@@ -57,7 +58,7 @@ fn set_times(answer: &mut Response, (waited, contact, of_status): Times) {
     }
     if let Response::Status(report) | Response::News { status: report, .. } = answer {
         report.majority_contact_ms = contact;
-        set_status_times(&mut report.status, of_status);
+        set_status_times(report, of_status);
     }
 }
 
@@ -149,7 +150,6 @@ impl Codec {
 mod tests {
     use super::*;
 
-    use crate::admin::Report;
     use crate::admin::service::ServiceView;
 
     #[derive(Default)]
@@ -177,11 +177,11 @@ mod tests {
     }
 
     fn news(epoch: u64, ms: u64) -> Response {
-        let mut report = Report::from(crate::fixtures::example());
-        report.status.epoch = epoch;
-        report.status.lease_left_ms = ms.checked_sub(1);
-        report.status.last_progress_ms = Some(ms + 1);
-        report.status.seq.unapplied_ms = Some(ms + 2);
+        let mut report = crate::fixtures::example();
+        report.epoch = epoch;
+        report.lease_left_ms = ms.checked_sub(1);
+        report.last_progress_ms = Some(ms + 1);
+        report.seq.unapplied_ms = Some(ms + 2);
         report.majority_contact_ms = Some(ms + 3);
         Response::News {
             waited_ms: ms,

@@ -1,13 +1,23 @@
 //! The JSON of `status --json`: the keys of the contract, and some additional ones.
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::backup::BackupStatus;
+use super::facts::{Facts, Topic};
+use super::file_system::FileSystem;
+use super::finding::{Finding, ServiceState, UnlistedNode};
+use super::paths::PathStatus;
+use super::service::Phase;
+use super::undo::UndoStatus;
+use super::votes::Votes;
+use super::{Code, Diagnosis};
 use super::{
     Connection, DiskState, Health, Membership, Replication, Role, Suspended, VerifyStatus,
 };
 
 /// A node's view of the resource. Every key is always present, and null if its value is unknown.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Status {
     /// The resource's name.
     pub resource: String,
@@ -76,14 +86,86 @@ pub struct Status {
     /// The running verification and the result of the last one.
     #[serde(default)]
     pub verify: VerifyStatus,
+    /// The findings, the worst first. A node of version 0.1 reports none.
+    #[serde(default)]
+    pub findings: Vec<Finding>,
+    /// Nodes that were removed from the config file without `replctl drop`.
+    #[serde(default)]
+    pub unlisted_nodes: Vec<UnlistedNode>,
+    /// The write leases that are in force, sorted by volume.
+    #[serde(default)]
+    pub write_leases: Vec<WriteLeaseStatus>,
+    /// The writers of the volumes that this node serves, sorted by volume.
+    #[serde(default)]
+    pub writers: Vec<WriterStatus>,
+    /// The file systems that are mounted from the volumes on this host. Null from `repl-witness`,
+    /// and from a version that has neither them nor the requests `counters` and `last-hour`.
+    #[serde(default)]
+    pub file_systems: Option<Vec<FileSystem>>,
+    /// The undo file. Null from `repl-witness`, and from a version without undo.
+    #[serde(default)]
+    pub undo: Option<UndoStatus>,
+    /// The reservation for a restart of this node or another one; null if there is none.
+    #[serde(default)]
+    pub restart: Option<RestartStatus>,
+    /// When this program started, in milliseconds since the host booted. A restart in place changes
+    /// it. Null from a version without write leases.
+    #[serde(default)]
+    pub started_ms: Option<u64>,
+    /// The state of the service. Null from a witness, and from a version without maintenance.
+    #[serde(default)]
+    pub service: Option<ServiceState>,
+    /// The results of backups. Null without `[backup]`, and from a witness.
+    #[serde(default)]
+    pub backup: Option<BackupStatus>,
+    /// The reasons why votes do not count.
+    #[serde(default)]
+    pub votes: Votes,
+    /// The codes behind the health reason. Null from a version that has only the text.
+    #[serde(default)]
+    pub diagnosis: Option<Diagnosis>,
+    /// For how long frames from a majority have arrived without a gap, in milliseconds; 0 during a
+    /// gap. Null from a version that does not measure this.
+    #[serde(default)]
+    pub majority_contact_ms: Option<u64>,
+    /// The paths to the peers that have several addresses.
+    #[serde(default)]
+    pub paths: Vec<PathStatus>,
+    /// The name of the data thread's engine. Null from `repl-witness`, and from a version that has
+    /// only io_uring.
+    #[serde(default)]
+    pub io_engine: Option<String>,
+    /// The facts of the node's host, if they were asked for. They travel in a message of their own.
+    #[serde(skip)]
+    pub facts: Option<Facts>,
 }
 
 impl Status {
-    /// Whether the node runs version 0.1, which has no findings, no `move`, and no check of the
-    /// clients that it serves early.
+    /// The leases that lock volumes for an unfinished rewind.
+    pub fn rewinds(&self) -> impl Iterator<Item = &WriteLeaseStatus> {
+        self.write_leases.iter().filter(|lease| lease.rewinding)
+    }
+
+    /// Whether the node pushes its facts and the state of its service. `repl-witness` does not.
     #[must_use]
-    pub fn is_version_0_1(&self) -> bool {
-        self.version.starts_with("0.1.")
+    pub fn can_push(&self) -> bool {
+        self.diagnosis.as_ref().is_some_and(|codes| codes.can_push)
+    }
+
+    /// Returns a fact of the node's host, unless it is unknown or was not asked for.
+    pub fn fact<T: DeserializeOwned>(&self, topic: &Topic<T>) -> Option<T> {
+        self.facts.as_ref()?.get(topic).ok()
+    }
+
+    /// The state of the service on the node's host. `None` if no `auto-failover` reports there.
+    pub(crate) fn phase(&self) -> Option<Phase> {
+        self.service.as_ref()?.phase
+    }
+
+    /// Whether there is a finding with this code.
+    #[must_use]
+    pub fn has(&self, code: Code) -> bool {
+        self.findings.iter().any(|own| own.code == code.name())
     }
 
     /// Returns the volume of an export. The empty name refers to the only volume.

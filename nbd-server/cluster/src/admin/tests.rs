@@ -230,7 +230,7 @@ fn pbx_a(socket: &Path) -> JoinHandle<Vec<Value>> {
         for line in lines.map_while(Result::ok) {
             let request: Value = serde_json::from_str(&line).unwrap();
             let answer = match request["verb"].as_str() {
-                Some("status" | "watch") => Response::Status(Box::new(example().into())),
+                Some("status" | "watch") => Response::Status(Box::new(example())),
                 _ => Response::Done {
                     notice: None,
                     lines: Vec::new(),

@@ -43,7 +43,7 @@ use serde::Serialize;
 
 use super::facts::pacemaker::View;
 use super::remount::Remount;
-use super::{AdminError, Advice, Code, Finding, Health, Report, Severity, Silence};
+use super::{AdminError, Advice, Code, Finding, Health, Severity, Silence, Status};
 use crate::config::Config;
 use cluster_view::{ClusterView, Service};
 use harm::{Answer, Harm};
@@ -53,7 +53,7 @@ pub use stopping::Stopping;
 pub use unused::Unused;
 
 /// The result of querying one node. `None` if it was not asked, or the answer is still to come.
-pub type Reply<'a> = Option<Result<&'a Report, &'a Silence>>;
+pub type Reply<'a> = Option<Result<&'a Status, &'a Silence>>;
 
 /// One fault, and the steps that repair it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -374,7 +374,7 @@ impl Judgement {
     }
 }
 
-impl Report {
+impl Status {
     /// The causes that this report shows by itself. Empty if the node is `ok`.
     #[must_use]
     pub fn causes(&self, config: &Config) -> Vec<Cause> {

@@ -12,6 +12,7 @@ use repl_cluster::admin::{AdminError, ExitCode, WriteLeaseStatus};
 use repl_cluster::host::clock::now as boottime;
 use repl_cluster::nbd_client::claim::OpenError;
 use repl_nbd::exports::{CLAIM_SEPARATOR, ExportQuery};
+use replicator::io::AdminCommand;
 use replicator::types::{RecordId, VOLUMES_MAX, VolumeId};
 use replicator::write_lease::{Claim, ClaimRefusal, LeaseNumber, TakeRefusal};
 use tokio::sync::oneshot;
@@ -104,7 +105,7 @@ impl Clients {
         match refusal {
             ClaimRefusal::OtherHistory => OpenError::OtherHistory(text),
             _ if refusal.is_final() => OpenError::Ended(text),
-            ClaimRefusal::NotServing => OpenError::NotNow(self.serving(None).err().unwrap_or(text)),
+            ClaimRefusal::NotServing => OpenError::NotNow(self.serving().err().unwrap_or(text)),
             _ => OpenError::NotNow(text),
         }
     }
@@ -348,7 +349,7 @@ mod tests {
                 is_connected,
                 free_at: Time(0),
             };
-            let error = clients.take_refusal("db", None, held);
+            let error = clients.take_refusal("db", held);
             assert!(
                 error.code == ExitCode::InUse && error.message.contains(words),
                 "{error}"

@@ -25,7 +25,7 @@ impl Clients {
         replaces: Option<u32>,
         timeout_ms: u64,
     ) -> Result<Lease, AdminError> {
-        self.serving(None).map_err(|why| self.not_serving(why))?;
+        self.serving().map_err(|why| self.not_serving(why))?;
         let snapshot = self.cx.snapshot();
         let Some((volume, _)) = snapshot.volumes.find(name) else {
             return Err(AdminError::new(

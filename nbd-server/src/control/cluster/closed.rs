@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use repl_cluster::admin::Report;
+use repl_cluster::admin::Status;
 use repl_cluster::admin::paths::PathState;
 use repl_cluster::config::Node;
 
@@ -33,7 +33,7 @@ impl Closed {
 }
 
 /// Whether a node reports its addresses, and this is none of them.
-pub(super) fn lacks(peer: &Report, address: SocketAddr) -> bool {
+pub(super) fn lacks(peer: &Status, address: SocketAddr) -> bool {
     let own = peer
         .diagnosis
         .as_ref()
@@ -42,7 +42,7 @@ pub(super) fn lacks(peer: &Report, address: SocketAddr) -> bool {
 }
 
 /// Returns the spare addresses of `peer` at which the reporting node misses an answer.
-pub(super) fn silent(own: &Report, peer: &Node) -> impl Iterator<Item = SocketAddr> {
+pub(super) fn silent(own: &Status, peer: &Node) -> impl Iterator<Item = SocketAddr> {
     let paths = own
         .paths
         .iter()

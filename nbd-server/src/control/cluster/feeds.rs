@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use repl_cluster::admin::client::Client;
 use repl_cluster::admin::feed::{self, Pace, Reply};
-use repl_cluster::admin::{Report, Role};
+use repl_cluster::admin::{Role, Status};
 use repl_cluster::config::{Config, Node, NodeRole};
 use repl_cluster::host::threads::{lock, spawn};
 use tokio::sync::Notify;
@@ -61,7 +61,7 @@ pub(super) struct Feeds {
 }
 
 /// Returns how to follow `peer`, unless no part of this node uses its replies.
-fn pace(config: &Config, me: &Node, own: &Report, peer: &Node) -> Option<Pace> {
+fn pace(config: &Config, me: &Node, own: &Status, peer: &Node) -> Option<Pace> {
     let is_needed = if peer.runs_repl_witness() {
         own.role == Role::Primary
     } else {
@@ -88,7 +88,7 @@ fn pace(config: &Config, me: &Node, own: &Report, peer: &Node) -> Option<Pace> {
 impl Feeds {
     /// Starts and ends threads. A feed starts again when the replication link changes, because its
     /// own connection may then be dead too.
-    pub(super) fn follow(&self, config: &Arc<Config>, me: usize, own: &Report) {
+    pub(super) fn follow(&self, config: &Arc<Config>, me: usize, own: &Status) {
         let mut before = self.all.take();
         for index in config.peers_of(me) {
             let peer = &config.nodes[index];

@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use repl_cluster::admin::Report;
+use repl_cluster::admin::Status;
 use repl_cluster::admin::facts::topics::HARDWARE;
 use repl_cluster::admin::hardware::KnownHosts;
 use repl_cluster::config::Node;
@@ -27,7 +27,7 @@ impl Hardware {
     }
 
     /// Writes the file if the reports add to it. The next call repeats a write that has failed.
-    pub(super) fn note(self: &Rc<Self>, cx: &Rc<Context>, peers: &[&Report]) {
+    pub(super) fn note(self: &Rc<Self>, cx: &Rc<Context>, peers: &[&Status]) {
         let mut known = self.saved.borrow().clone();
         for peer in peers {
             if let Some(reported) = peer.fact(&HARDWARE) {

@@ -1,11 +1,11 @@
 //! The findings that the Primary reports for nodes that cannot report them.
 
 use repl_cluster::admin::verdict::rules::{Host, Pair, settings};
-use repl_cluster::admin::{Code, Finding, Report, Role, faults};
+use repl_cluster::admin::{Code, Finding, Role, Status, faults};
 use repl_cluster::config::Config;
 
-pub(super) fn findings(config: &Config, own: &Report, peers: &[&Report]) -> Vec<Finding> {
-    let is_followed = |peer: &&&Report| own.role == Role::Primary && own.reaches(&peer.node);
+pub(super) fn findings(config: &Config, own: &Status, peers: &[&Status]) -> Vec<Finding> {
+    let is_followed = |peer: &&&Status| own.role == Role::Primary && own.reaches(&peer.node);
     let peers = peers.iter().filter(is_followed);
     peers
         .filter_map(|peer| witness_disk(config, peer).or_else(|| not_joined(config, own, peer)))
@@ -14,7 +14,7 @@ pub(super) fn findings(config: &Config, own: &Report, peers: &[&Report]) -> Vec<
 
 /// `repl-witness` has neither metrics nor `[notify]`. It may be a stranger's, so it must neither call
 /// this node down, nor suggest commands for another host.
-fn witness_disk(config: &Config, peer: &Report) -> Option<Finding> {
+fn witness_disk(config: &Config, peer: &Status) -> Option<Finding> {
     let witness = config
         .repl_witness()
         .filter(|witness| witness.name == peer.node)?;
@@ -26,7 +26,7 @@ fn witness_disk(config: &Config, peer: &Report) -> Option<Finding> {
 }
 
 /// A host without `[service]` cannot tell that it lacks the section.
-fn not_joined(config: &Config, own: &Report, peer: &Report) -> Option<Finding> {
+fn not_joined(config: &Config, own: &Status, peer: &Status) -> Option<Finding> {
     let (active, standby) = (Host::of(config, own)?, Host::of(config, peer)?);
     let found = settings::not_joined(Pair {
         config,
@@ -55,7 +55,7 @@ mod tests {
             },
         ));
         let config = scene.config.clone();
-        let count = |own: &Report| findings(&config, own, &[&witness]).len();
+        let count = |own: &Status| findings(&config, own, &[&witness]).len();
         assert_eq!((count(scene.report("a")), count(scene.report("b"))), (1, 0));
         scene.cut("a", "x");
         assert_eq!(count(scene.report("a")), 0);

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use repl_cluster::admin::{Code, Finding, Report, Severity, Status};
+use repl_cluster::admin::{Code, Finding, Severity, Status};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::path_watch::PathWatch;
 use repl_cluster::host::threads::lock;
@@ -55,13 +55,13 @@ pub(crate) fn on_mounts(_: &Subject) -> (String, String) {
 #[derive(Clone)]
 pub(crate) struct Probes {
     cx: Rc<Context>,
-    report: Rc<dyn Fn() -> Rc<Report>>,
+    report: Rc<dyn Fn() -> Rc<Status>>,
     needs_pauses: bool,
 }
 
 impl Probes {
     /// `report` returns the node's current status.
-    pub(crate) fn new(cx: &Rc<Context>, report: impl Fn() -> Rc<Report> + 'static) -> Self {
+    pub(crate) fn new(cx: &Rc<Context>, report: impl Fn() -> Rc<Status> + 'static) -> Self {
         Self {
             cx: Rc::clone(cx),
             report: Rc::new(report),
@@ -135,7 +135,7 @@ impl Probes {
                 let subject = Subject {
                     config: cx.config(),
                     node: cx.node(),
-                    status: report().status.clone(),
+                    status: Status::clone(&report()),
                 };
                 let check = Arc::clone(&check);
                 let job = move || lock(&check)(&subject);

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use repl_cluster::admin::Report;
+use repl_cluster::admin::Status;
 use repl_cluster::host::memo::Memo;
 use repl_cluster::host::ticks;
 
@@ -15,10 +15,10 @@ use super::changes::Changes;
 const LIFETIME: Duration = Duration::from_millis(10);
 
 /// Returns a function that calls `build` again after each change and each tick.
-pub(crate) fn share<B: Fn() -> Report>(
+pub(crate) fn share<B: Fn() -> Status>(
     changes: &Changes,
     build: B,
-) -> impl Fn() -> Rc<Report> + Clone + use<B> {
+) -> impl Fn() -> Rc<Status> + Clone + use<B> {
     let shared = Rc::new((changes.subscribe(), RefCell::new(Memo::default()), build));
     move || {
         let (count, last, build) = &*shared;
@@ -34,7 +34,7 @@ mod tests {
     #[test]
     fn a_report_is_shared_only_until_a_change_or_a_tick() {
         let changes = Changes::default();
-        let report = share(&changes, || crate::fixtures::example().into());
+        let report = share(&changes, crate::fixtures::example);
         let survives = |event: &dyn Fn()| {
             (0..20).any(|_| {
                 let before = report();

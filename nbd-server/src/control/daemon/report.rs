@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use data_path::channel::Snapshot;
-use repl_cluster::admin::{Report, rewinds};
+use repl_cluster::admin::{Status, rewinds};
 use repl_cluster::host::clock;
 
 use super::Daemon;
@@ -11,7 +11,7 @@ use crate::control::metrics::Scrape;
 use crate::control::status::Facts;
 
 impl Daemon {
-    pub(super) fn report_at(&self, snapshot: &Snapshot) -> Report {
+    pub(super) fn report_at(&self, snapshot: &Snapshot) -> Status {
         let facts = self.states(snapshot);
         let mut status = self.status.build(snapshot, &facts);
         self.cluster.complete(&mut status);
@@ -24,7 +24,7 @@ impl Daemon {
         findings.extend(rewinds::unfinished(&config, &write_leases, primary, &own));
         findings.extend(self.backups.finding(&status));
         findings.extend(self.backups.storage_finding(&status));
-        Report {
+        Status {
             io_engine: snapshot.io_engine.map(|engine| engine.name().to_owned()),
             write_leases,
             writers: self.clients.writer_statuses(snapshot),

@@ -12,7 +12,7 @@ use repl_cluster::admin::offer::record_path;
 use repl_cluster::admin::partner::Partner;
 use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::admin::service::{ServiceRequest, ServiceView};
-use repl_cluster::admin::{AdminError, ExitCode, Report};
+use repl_cluster::admin::{AdminError, ExitCode, Status};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::node::protection;
 use replicator::io::AdminCommand;
@@ -31,7 +31,7 @@ const ADJUST_TIMEOUT_MS: u64 = 30_000;
 const START_PAUSE: Duration = Duration::from_millis(20);
 
 impl Handler for Daemon {
-    fn report(&self) -> Report {
+    fn report(&self) -> Status {
         self.report_at(&self.cx.snapshot())
     }
 
@@ -126,7 +126,7 @@ impl Daemon {
                 if let ServiceRequest::Report(report) = &request {
                     self.outages.note(&report.outages);
                 }
-                let view = self.service.answer(request, || self.report().status)?;
+                let view = self.service.answer(request, || self.report())?;
                 Ok(Response::Service(ServiceView {
                     handicap: self.cluster.handicap(),
                     ..view

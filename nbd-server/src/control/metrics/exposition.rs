@@ -12,7 +12,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, prometheus_text, text};
 use prometheus_client::registry::Registry;
 use repl_cluster::admin::{
-    Cause, Connection, DiskState, Health, Judgement, PeerStatus, Replication, Report, Role,
+    Cause, Connection, DiskState, Health, Judgement, PeerStatus, Replication, Role, Status,
     Suspended, VolumeStatus,
 };
 use repl_cluster::host::clock::now;
@@ -34,7 +34,7 @@ use crate::control::common::news::Totals;
 pub(crate) struct Scrape {
     /// The node numbers of the peers, in the order of `status.peers`.
     pub(crate) peers: Vec<usize>,
-    pub(crate) status: Report,
+    pub(crate) status: Status,
     /// The causes that `replctl status` shows for this report.
     pub(crate) causes: Vec<Cause>,
     /// The latest verdict on the cluster.
@@ -401,7 +401,6 @@ mod tests {
             snapshot.queues.memory[3].used,
             snapshot.queues.memory[3].limit,
         ) = (1, 2);
-        let mut status = Report::from(status);
         status.service.get_or_insert_default().calls = Some(28);
         let scrape = Scrape {
             peers: vec![1],

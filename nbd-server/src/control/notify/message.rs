@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use repl_cluster::admin::{Health, Report};
+use repl_cluster::admin::{Health, Status};
 
 use crate::control::common::news::Recovery;
 
@@ -51,7 +51,7 @@ impl Message {
         }
     }
 
-    pub(super) fn of_node(before: Option<Health>, report: &Report) -> Self {
+    pub(super) fn of_node(before: Option<Health>, report: &Status) -> Self {
         let subject = format!("{} on {}", report.resource, report.node);
         Self::change(
             "health",
@@ -111,7 +111,7 @@ impl Message {
 }
 
 /// The codes of the findings that lower the health.
-pub(super) fn codes(report: &Report) -> BTreeSet<String> {
+pub(super) fn codes(report: &Status) -> BTreeSet<String> {
     let faults = report
         .findings
         .iter()

@@ -171,7 +171,7 @@ mod tests {
         let (mut verdicts, mut scene) = (Verdicts::default(), Scene::new("abcde"));
         let config = scene.config.clone();
         scene.kill("e");
-        scene.of("a").health = Health::Degraded;
+        scene.report("a").health = Health::Degraded;
         let own = scene.report("a").causes(&config);
         verdicts.cover(Health::Degraded, own.clone());
         assert_eq!(lasting(&mut verdicts, &scene, &own), None);

@@ -12,7 +12,7 @@ fn only_force_restarts_under_a_client_that_cannot_reconnect_and_never_during_a_h
     let restarts = Restarts::new(&bench.cx, None);
     let check = |force| restarts.check_restart(force).map_err(|error| error.code);
     bench.publish(|snapshot| {
-        (snapshot.view.role, snapshot.view.level) = (Role::Primary, WRITE_LEASE_LEVEL);
+        snapshot.view.role = Role::Primary;
         snapshot.nbd_clients[0] = 1;
     });
     assert_eq!(
@@ -129,11 +129,9 @@ fn a_refused_second_restart_leaves_the_first_one_alone() {
 }
 
 #[test]
-fn force_does_not_restart_on_a_hung_disk_or_a_primary_without_reservations() {
+fn force_does_not_restart_on_a_hung_disk() {
     let bench = Bench::new(1);
     let restarts = Restarts::new(&bench.cx, None);
-    bench.publish(|s| (s.view.role, s.view.level) = (Role::Primary, WRITE_LEASE_LEVEL - 1));
-    assert!(restarts.check_restart(true).is_err());
     bench.publish(|snapshot| snapshot.view.role = Role::Secondary);
     assert_eq!(restarts.check_restart(true), Ok(false));
     bench.publish(|snapshot| snapshot.trouble.silence = Some("it hangs".into()));

@@ -7,8 +7,7 @@ use std::time::{Duration, SystemTime};
 use data_path::channel::{Snapshot, Trouble};
 use repl_cluster::admin::votes::Votes;
 use repl_cluster::admin::{
-    self, Connection, Finding, HANGS_AFTER_MS, Health, Report, Role, Severity, Status,
-    UnlistedNode, faults,
+    self, Connection, Finding, HANGS_AFTER_MS, Health, Role, Severity, Status, UnlistedNode, faults,
 };
 use repl_cluster::config::{Config, Node};
 use repl_cluster::tls::files::{Expiry, date};
@@ -31,7 +30,7 @@ impl StatusBuilder {
         snapshot: &Snapshot,
         facts: &Facts,
         damage: Vec<Finding>,
-    ) -> Report {
+    ) -> Status {
         let (config, diagnosis) = (self.cx.config(), &snapshot.diagnosis);
         let mut findings = Vec::new();
         findings.extend(disk(
@@ -71,7 +70,7 @@ impl StatusBuilder {
         findings
             .extend(expiry.and_then(|e| certificate(&config, e, &status.node, SystemTime::now())));
         findings.extend(self.cx.findings.current(std::time::Instant::now()));
-        let mut report = Report::merge(status, findings);
+        let mut report = Status::merge(status, findings);
         let nodes = diagnosis.unlisted.iter().map(|node| UnlistedNode {
             name: node.name.to_string(),
             votes: node.voter,

@@ -1,6 +1,6 @@
 //! Findings that another program reports.
 
-use repl_cluster::admin::client::{report_of, set_findings};
+use repl_cluster::admin::client::{set_findings, status_of};
 use repl_cluster::admin::{Code, Finding, Severity};
 
 use super::*;
@@ -38,12 +38,12 @@ fn a_finding_reaches_other_hosts_until_it_is_cleared_or_expires() {
         lifetime_ms: None,
     };
     assert!(matches!(remote.request(&clear), Ok(Response::Error(_))));
-    assert!(report_of(a).unwrap().has(Code::DiskFull));
+    assert!(status_of(a).unwrap().has(Code::DiskFull));
     set_findings(a, "test", &[], None).unwrap();
-    assert!(!report_of(a).unwrap().has(Code::DiskFull));
+    assert!(!status_of(a).unwrap().has(Code::DiskFull));
 
     set_findings(a, "test", &found, Some(Duration::ZERO)).unwrap();
-    assert!(!report_of(a).unwrap().has(Code::DiskFull));
+    assert!(!status_of(a).unwrap().has(Code::DiskFull));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use repl_cluster::admin::client::{ClientError, report_of};
+use repl_cluster::admin::client::{ClientError, status_of};
 
 use super::*;
 
@@ -45,7 +45,7 @@ fn deleted_sockets_come_back_with_their_modes() {
         until("the socket is back", is_back);
     }
     assert_eq!(mode(&node.run_dir), 0o700);
-    assert_eq!(report_of(node).unwrap().findings, []);
+    assert_eq!(status_of(node).unwrap().findings, []);
     let mut client = UnixStream::connect(node.nbd_socket()).unwrap();
     client.read_exact(&mut [0; 18]).unwrap();
 }
@@ -62,7 +62,7 @@ fn the_daemon_stays_reachable_if_run_dir_cannot_be_created() {
         std::os::unix::fs::symlink("/nonexistent/run", &run).is_ok()
     });
     let is_reported = |wanted| {
-        report_of(node).is_ok_and(|r| r.has(repl_cluster::admin::Code::SocketLost) == wanted)
+        status_of(node).is_ok_and(|r| r.has(repl_cluster::admin::Code::SocketLost) == wanted)
     };
     until("the fault is reported", || is_reported(true));
     fs::remove_file(&run).unwrap();

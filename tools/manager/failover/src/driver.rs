@@ -241,7 +241,7 @@ impl<'a> Driver<'a> {
                 ..Answers::default()
             };
         };
-        let (status, now) = (answer.map(|answer| &answer.status.status), Moment::now());
+        let (status, now) = (answer.map(|answer| &*answer.status), Moment::now());
         self.peers.follow(self.config, self.node, status, now);
         let answers = self.peers.exchange(own, now);
         self.orders = Some(answers.orders);

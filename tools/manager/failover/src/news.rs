@@ -12,7 +12,7 @@ use data_path::reactor::priority;
 use repl_base::Failure;
 use repl_base::system::mutex::lock;
 use repl_base::system::step;
-use repl_cluster::admin::Report;
+use repl_cluster::admin::Status;
 use repl_cluster::admin::client::{Client, ClientError};
 use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::admin::service::ServiceView;
@@ -146,7 +146,7 @@ impl Receiver {
     }
 
     /// Passes a status to the main loop, and returns the time at which the next one is due.
-    fn deliver(&self, at: Moment, status: Box<Report>, view: ServiceView) -> Moment {
+    fn deliver(&self, at: Moment, status: Box<Status>, view: ServiceView) -> Moment {
         let answer = Answer {
             at,
             status: status.into(),

@@ -7,8 +7,7 @@ use repl_base::nodes::queries::{has_current_disks, is_data_node};
 use repl_cluster::admin::service::{self, ServiceView};
 use repl_cluster::admin::verdict::fitness;
 use repl_cluster::admin::{
-    Connection, DiskState, Membership, PeerStatus, Report, Role, Status, Suspended, offer,
-    placement,
+    Connection, DiskState, Membership, PeerStatus, Role, Status, Suspended, offer, placement,
 };
 use repl_cluster::config::{Config, Node};
 use repl_service::Clock;
@@ -29,7 +28,7 @@ const SLOW_MS: u64 = 2_000;
 pub(super) struct Answer {
     /// A time just before the status was built.
     pub(super) at: Moment,
-    pub(super) status: Arc<Report>,
+    pub(super) status: Arc<Status>,
     /// The `repld` process that answered, if it could be identified.
     pub(super) process: Option<Arc<Process>>,
 }

@@ -50,7 +50,7 @@ fn observed(config: &Config, change: impl FnOnce(&mut Status)) -> NodeView {
     change(&mut status);
     let answer = observe::Answer {
         at: Moment::now(),
-        status: Arc::new(status.into()),
+        status: Arc::new(status),
         process: None,
     };
     observe::node(config, &answer, &peers::Reports::new())
@@ -162,11 +162,11 @@ fn answer_to(request: &str, status: impl Fn() -> Status) -> Vec<u8> {
         sleep(Duration::from_millis(waited_ms));
         Response::News {
             waited_ms,
-            status: Box::new(status().into()),
+            status: Box::new(status()),
             view: Default::default(),
         }
     } else {
-        Response::Status(Box::new(status().into()))
+        Response::Status(Box::new(status()))
     };
     to_line(&answer).expect("a line")
 }

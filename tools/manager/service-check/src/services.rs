@@ -3,7 +3,7 @@
 use repl_base::system::systemd;
 use repl_check::{Host, Outcome, warnings};
 use repl_cluster::admin::Code;
-use repl_cluster::admin::client::{report_of, status_of};
+use repl_cluster::admin::client::status_of;
 use repl_cluster::admin::problem::Problem;
 use repl_cluster::admin::service::Phase;
 use repl_cluster::config::service::ServiceConfig;
@@ -66,7 +66,7 @@ pub(super) fn passed_unless(problems: Vec<Problem>, text: &str) -> Vec<Outcome> 
 /// Counts the calls once, if the service runs on this host.
 pub(super) fn calls(host: &Host<'_>, service: &ServiceConfig) -> Option<Outcome> {
     let counter = (service.calls.as_ref()).filter(|_| nix::unistd::geteuid().is_root())?;
-    let phase = report_of(host.node).ok()?.service?.phase?;
+    let phase = status_of(host.node).ok()?.service?.phase?;
     (phase == Phase::Running).then(|| match failover::count_calls(counter) {
         Ok(count) => Ok(format!(
             "the service has {}",

@@ -2,9 +2,7 @@
 
 use repl_cluster::admin::problem::Problem;
 use repl_cluster::admin::{Code, Connection, Status};
-
-/// The installed `repld` refuses a peer that does not support this feature level.
-const PEER_LEVEL_MIN: u16 = 8;
+use replicator::wire::hello::LEVEL_MIN;
 
 /// A step that has no remedy yet.
 pub fn new(reason: impl Into<String>) -> Problem {
@@ -20,9 +18,7 @@ pub fn run(reason: impl Into<String>, command: impl Into<String>) -> Problem {
 pub fn refused_peers(status: &Status) -> impl Iterator<Item = &str> {
     let refused = status.peers.iter().filter(|peer| {
         peer.connection == Connection::Connected
-            && peer
-                .feature_level
-                .is_some_and(|level| level < PEER_LEVEL_MIN)
+            && peer.feature_level.is_some_and(|level| level < LEVEL_MIN)
     });
     refused.map(|peer| peer.name.as_str())
 }

@@ -4,12 +4,12 @@
 use repl_base::nodes::queries::judge;
 use repl_cluster::admin::problem::Problem;
 use repl_cluster::admin::verdict::rules;
-use repl_cluster::admin::{Cause, Code, Report, Severity};
+use repl_cluster::admin::{Cause, Code, Severity, Status};
 use repl_cluster::node::observers::observe;
 
 use crate::host::{Host, Outcome};
 
-fn own_report<'a>(host: &'a Host<'_>) -> Option<&'a Report> {
+fn own_report<'a>(host: &'a Host<'_>) -> Option<&'a Status> {
     let mut reports = host.replies().iter().flatten();
     reports.find(|report| report.node == host.node.name)
 }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use repl_base::Failure;
 use repl_base::nodes::queries::Reply;
 use repl_cluster::admin::problem::Problem;
-use repl_cluster::admin::{Code, Report};
+use repl_cluster::admin::{Code, Status};
 use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::config::{Config, Node, NodeRole};
 use repl_cluster::node::running::Running;
@@ -33,7 +33,7 @@ pub struct Host<'a> {
     pub node: &'a Node,
     pub plan: Option<Plan<'a>>,
     /// The report of the node's `repld`. Only `check` asks for it, and for `daemon` and `denial`.
-    pub report: Option<Report>,
+    pub report: Option<Status>,
     pub daemon: Option<Running>,
     /// The reason why this user may not ask `repld`.
     pub(crate) denial: Option<String>,

@@ -125,7 +125,7 @@ impl<T: Found> Found for Result<Vec<T>, Problem> {
 
 #[cfg(test)]
 mod tests {
-    use repl_cluster::admin::{Finding, Report, Severity};
+    use repl_cluster::admin::{Finding, Severity, Status};
 
     use super::Stage::{Access, Daemon, Files};
     use super::User::{Check, Init};
@@ -150,7 +150,7 @@ mod tests {
             (Init, vec![], "disk"),
         ] {
             let mut host = Host::new(&site.config, site.node());
-            host.report = Some(Report::merge(status.clone(), findings));
+            host.report = Some(Status::merge(status.clone(), findings));
             run(&mut host, user, rows.iter());
             let subjects = Vec::from_iter(host.lines.iter().map(|line| line.0));
             assert_eq!(subjects.join(" "), expected);

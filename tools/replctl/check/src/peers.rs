@@ -23,7 +23,7 @@ use repl_cluster::admin::hello::{self, Query};
 use repl_cluster::admin::last_host::LastHost;
 use repl_cluster::admin::problem::Problem;
 use repl_cluster::admin::remote::{GreetError, exchange, greet, least_timeout, unreachable};
-use repl_cluster::admin::{Membership, PeerStatus, Report, Severity, feed};
+use repl_cluster::admin::{Membership, PeerStatus, Severity, Status, feed};
 use repl_cluster::config::{Config, MetricsListen, Node};
 use repl_cluster::host::net::packet_bytes;
 use replicator::wire::hello::{Hello, HelloError};
@@ -202,7 +202,7 @@ fn probe_peer(config: &Config, node: &Node, other: &Node) -> Probe {
 /// promotion.
 ///
 /// After that promotion the log defines the volumes, and the config files no longer do.
-fn other_volumes(config: &Config, node: &Node, status: &Report) -> Option<Problem> {
+fn other_volumes(config: &Config, node: &Node, status: &Status) -> Option<Problem> {
     if status.epoch > 0 {
         return None;
     }
@@ -235,7 +235,7 @@ fn difference(own: &BTreeMap<&str, u64>, theirs: &BTreeMap<&str, u64>) -> Option
 }
 
 /// Compares the peer's status with this host's data directory and config.
-fn disagreement(config: &Config, node: &Node, other: &Node, status: &Report) -> Option<Problem> {
+fn disagreement(config: &Config, node: &Node, other: &Node, status: &Status) -> Option<Problem> {
     let is_member =
         |peer: &PeerStatus| peer.name == node.name && peer.membership == Some(Membership::Member);
     // Another account may not be able to see the file.

@@ -3,16 +3,16 @@
 use repl_base::system::processes;
 use repl_base::system::systemd::{self, Property};
 use repl_base::ui::explain::Code;
-use repl_cluster::admin::client::{ClientError, report_of};
+use repl_cluster::admin::client::{ClientError, status_of};
 use repl_cluster::admin::problem::Problem;
-use repl_cluster::admin::{Finding, Health, Report, Severity};
+use repl_cluster::admin::{Finding, Health, Severity, Status};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::node::attached::{UsedDevice, used_devices};
 
 use crate::host::{Host, Outcome};
 
 /// Returns the report of `repld`, or `None` if it is not running. `Err` means that it hangs.
-pub(super) fn report(config: &Config, node: &Node) -> Result<Option<Report>, Problem> {
+pub(super) fn report(config: &Config, node: &Node) -> Result<Option<Status>, Problem> {
     let name = &node.name;
     let pid = repl_cluster::node::running::find(&config.file, name).map(|daemon| daemon.pid);
     if let Some(pid) = pid.filter(|pid| is_stopped(*pid)) {
@@ -20,7 +20,7 @@ pub(super) fn report(config: &Config, node: &Node) -> Result<Option<Report>, Pro
         let remedy = format!("run kill -CONT {pid}");
         return Err(Problem::failure(Code::NoAnswer, seen).fix(remedy));
     }
-    match report_of(node) {
+    match status_of(node) {
         Err(ClientError::Late(waited)) => {
             let seen = format!(
                 "repld on {name} did not answer within {} s",
@@ -58,7 +58,7 @@ pub(super) fn check(host: &Host<'_>) -> Vec<Outcome> {
     let (config, node) = (host.config, host.node);
     let dead =
         |device: &UsedDevice| Problem::of(&device.finding(config, node, None), Severity::Down);
-    let mut found = match report_of(node) {
+    let mut found = match status_of(node) {
         Ok(report) if report.health == Health::Ok && report.findings.is_empty() => {
             return vec![Ok("repld runs, and reports no fault".into())];
         }
@@ -91,7 +91,7 @@ pub(super) fn check(host: &Host<'_>) -> Vec<Outcome> {
 }
 
 /// Returns a problem for each finding of the report, and one for the rest of `health_reason`.
-fn problems(config: &Config, report: &Report) -> Vec<Problem> {
+fn problems(config: &Config, report: &Status) -> Vec<Problem> {
     let rated = |finding: &Finding| match finding.severity {
         Severity::Notice => Problem::of(finding, Severity::Notice),
         _ => Problem::of(finding, Severity::Down),
@@ -123,7 +123,7 @@ mod tests {
         ];
         let findings =
             findings.map(|(code, severity)| Finding::new(code, severity, code.name(), ""));
-        repld.change(|r| *r = Report::merge(r.status.clone(), findings.into()));
+        repld.change(|r| *r = Status::merge(r.clone(), findings.into()));
         for (earlier, fails) in [
             (Problem::warning(Code::LittleSpace, ""), false),
             (Problem::warning(Code::NoTls, ""), true),

@@ -9,7 +9,7 @@ use repl_base::procedure::refused;
 use repl_base::system::drbd::sector_bytes;
 use repl_base::system::programs::within;
 use repl_base::ui::output::print;
-use repl_cluster::admin::{Code, Report};
+use repl_cluster::admin::{Code, Status};
 use repl_cluster::config::size;
 use repl_cluster::node::migration::Step;
 use repl_cluster::tls::identity::{Identity, replctl};
@@ -115,7 +115,7 @@ pub(super) fn check(migration: &Migration<'_>, wipe: bool) -> Result<(), Failure
 
 /// Refuses to act on this host's DRBD copy once another host has made the switch.
 pub(super) fn refuse_other_switch(migration: &Migration<'_>) -> Result<(), Failure> {
-    let is_moving = |other: &Report| other.has(Code::DrbdMove);
+    let is_moving = |other: &Status| other.has(Code::DrbdMove);
     let member = || migration.other_member().filter(is_moving);
     if let Some(other) = migration.other_primary().or_else(member) {
         bail!(

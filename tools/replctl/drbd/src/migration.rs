@@ -11,7 +11,7 @@ use repl_base::system::drbd::{Host, drbdadm};
 use repl_base::system::programs::change;
 use repl_cluster::admin::client::Client;
 use repl_cluster::admin::primary::primary_among;
-use repl_cluster::admin::{Membership, Report, SilenceKind};
+use repl_cluster::admin::{Membership, SilenceKind, Status};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::shell::quoted;
 use repl_cluster::host::{durable, lock_file};
@@ -138,20 +138,20 @@ impl<'a> Migration<'a> {
     }
 
     /// Returns the report of another data node that has the writes since a switch.
-    pub(super) fn other_member(&self) -> Option<Report> {
+    pub(super) fn other_member(&self) -> Option<Status> {
         other_reports(self.config, self.node)
             .find(|other| other.membership == Some(Membership::Member))
     }
 
     /// Returns the report of another node that is Primary.
-    pub(super) fn other_primary(&self) -> Option<Report> {
+    pub(super) fn other_primary(&self) -> Option<Status> {
         let reports = Vec::from_iter(other_reports(self.config, self.node));
         primary_among(&reports, |report| report).cloned()
     }
 }
 
 /// Returns the reports of the other data nodes that answer.
-pub(super) fn other_reports<'a>(config: &'a Config, me: &'a Node) -> impl Iterator<Item = Report> {
+pub(super) fn other_reports<'a>(config: &'a Config, me: &'a Node) -> impl Iterator<Item = Status> {
     reports_of(config, me, other_hosts(config, me)).into_iter()
 }
 

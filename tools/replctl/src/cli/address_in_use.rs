@@ -102,7 +102,7 @@ fn judge(ip: IpAddr, mac: HardwareAddress, hosts: &[&str], known: &KnownHosts) -
 }
 
 fn connected_primary(node: &Node) -> Option<String> {
-    let mut peers = optional_report(node)?.status.peers.into_iter();
+    let mut peers = optional_report(node)?.peers.into_iter();
     let found = peers.find(|p| p.connection == Connection::Connected && p.role == Role::Primary);
     found.map(|peer| peer.name)
 }

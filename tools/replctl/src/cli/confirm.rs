@@ -6,7 +6,7 @@ use std::io::{BufRead, IsTerminal, Read};
 
 use repl_base::Failure;
 use repl_cluster::admin::quorums::quorum_of;
-use repl_cluster::admin::{Report, Role};
+use repl_cluster::admin::{Role, Status};
 use repl_cluster::config::{Config, Node, NodeRole};
 use repl_drbd::Loss;
 use repl_volume::create::Contents;
@@ -164,7 +164,7 @@ pub(super) fn is_interactive() -> bool {
 
 /// Prompts for the peer's name if the disconnect loses the quorum. Call this only on a terminal, so
 /// that scripts are not blocked.
-pub(super) fn disconnect(config: &Config, report: &Report, peer: &str) -> Result<(), Failure> {
+pub(super) fn disconnect(config: &Config, report: &Status, peer: &str) -> Result<(), Failure> {
     if !costs_quorum(config, report, peer) {
         return Ok(());
     }
@@ -183,7 +183,7 @@ pub(super) fn disconnect(config: &Config, report: &Report, peer: &str) -> Result
 }
 
 /// Returns whether this node has a quorum now, and would lose it without `peer`.
-fn costs_quorum(config: &Config, report: &Report, peer: &str) -> bool {
+fn costs_quorum(config: &Config, report: &Status, peer: &str) -> bool {
     let rest = quorum_of(config, report).without(|name| name == peer);
     report.quorum == Some(true) && !rest.suffices_for(&report.node)
 }

@@ -3,7 +3,7 @@
 use repl_base::Failure;
 use repl_base::nodes::queries;
 use repl_base::ui::when::Clock;
-use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::client::status_of;
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::shell::quoted;
 use repl_volume::undo::local;
@@ -17,7 +17,7 @@ const MARKS_MAX: usize = 5;
 
 /// Confirms the loss of points if the running `node` reloads `wanted`. Returns whether there is one.
 pub(super) fn confirm_reload(wanted: &Config, node: &Node) -> Result<bool, Failure> {
-    let (Some(undo), Ok((_, next))) = (report_of(node)?.undo, wanted.node(&node.name)) else {
+    let (Some(undo), Ok((_, next))) = (status_of(node)?.undo, wanted.node(&node.name)) else {
         return Ok(false);
     };
     let lost = undo.lost_by(wanted.undo_file(next).as_ref(), Clock::system().now());
@@ -44,7 +44,7 @@ pub(super) fn warn_of_own(config: &Config, node: &Node) {
 pub(super) fn warn_of_cut(config: &Config, me: &Node, volume: &str, bytes: u64) {
     let has_undo = |node: &Node| config.undo_file(node).is_some();
     let is_cut = || {
-        report_of(me).is_ok_and(|r| r.volumes.iter().any(|v| v.name == volume && v.size > bytes))
+        status_of(me).is_ok_and(|r| r.volumes.iter().any(|v| v.name == volume && v.size > bytes))
     };
     if !config.nodes.iter().any(has_undo) || !is_cut() {
         return;

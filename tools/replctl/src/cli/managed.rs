@@ -6,7 +6,7 @@ use std::path::Path;
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
 use repl_base::system::host::host_name;
-use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::client::status_of;
 use repl_cluster::admin::{ExitCode, Role};
 use repl_pacemaker::host;
 use repl_volume::attach::agent;
@@ -76,7 +76,7 @@ impl Advice {
             let name = name.map(str::to_owned).or_else(|| host_name().ok())?;
             let (config, _) = in_use::choose(file, &name, Renamed::Refuse).ok()?;
             let (_, node) = config.node(&name).ok()?;
-            let has_role = |role| report_of(node).is_ok_and(|report| report.role == role);
+            let has_role = |role| status_of(node).is_ok_and(|report| report.role == role);
             let concerns_pacemaker = host::manages(&config, node)
                 && match aim {
                     Aim::ServeHere => has_role(Role::Secondary),

@@ -14,7 +14,7 @@ use repl_cluster::admin::client::{Client, ClientError};
 use repl_cluster::admin::file_system::FileSystem;
 use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::admin::undo::UndoStatus;
-use repl_cluster::admin::{Cause, Event, Report, Status, feed};
+use repl_cluster::admin::{Cause, Event, Status, feed};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::node::history;
 use repl_operate::unapplied::Pending;
@@ -37,7 +37,7 @@ pub(super) fn refuse_other_node(node: &Node) -> Result<(), Failure> {
 }
 
 /// Returns the node's report, unless `repld` is absent or slow to answer.
-pub(super) fn optional_report(node: &Node) -> Option<Report> {
+pub(super) fn optional_report(node: &Node) -> Option<Status> {
     let mut client = Client::connect_to(node).ok()?;
     report_within(&mut client, OPTIONAL_STATUS_TIMEOUT)
 }
@@ -135,7 +135,7 @@ pub(super) fn invalidate(node: &Node, force: bool, timeout_ms: u64) -> Result<()
 ///
 /// Without `--node` (`named` is false), accepts the local node of this resource even if its name
 /// differs from the host name.
-fn first_status(node: &Node, named: bool) -> Result<(Client, Report), Failure> {
+fn first_status(node: &Node, named: bool) -> Result<(Client, Status), Failure> {
     let mut client = Client::connect_to(node)?;
     let answer = match client.request(&Request::Status) {
         Err(ClientError::OtherNode {
@@ -161,13 +161,13 @@ fn first_status(node: &Node, named: bool) -> Result<(Client, Report), Failure> {
 #[derive(Serialize)]
 pub(super) struct StatusWithCodes<'a> {
     #[serde(flatten)]
-    status: &'a Report,
+    status: &'a Status,
     codes: Vec<&'static str>,
     causes: Vec<Cause>,
 }
 
 impl<'a> StatusWithCodes<'a> {
-    pub(super) fn new(status: &'a Report, config: &Config) -> Self {
+    pub(super) fn new(status: &'a Status, config: &Config) -> Self {
         Self {
             status,
             codes: Vec::from_iter(status.codes(config).iter().map(|code| code.name())),
@@ -211,13 +211,13 @@ impl Screen {
 
 /// Returns the status without the values that change with time alone, for comparing two statuses.
 pub(super) fn without_clock_values(
-    status: &Report,
+    status: &Status,
 ) -> (Status, Option<Vec<FileSystem>>, Option<UndoStatus>) {
     let steady = Status {
         // Round to seconds, so that only a stall of the data thread counts as a change.
         last_progress_ms: status.last_progress_ms.map(|ms| ms / 1000),
         lease_left_ms: None,
-        ..status.status.clone()
+        ..status.clone()
     };
     (steady, status.file_systems.clone(), status.undo.clone())
 }
@@ -232,7 +232,7 @@ pub(super) fn show_status(
 ) -> Result<(), Failure> {
     let screen = Screen::new(json);
     let is_managed = repl_pacemaker::host::manages(config, node);
-    let text = |status: &Report| {
+    let text = |status: &Status| {
         let status = &mut status.clone();
         if is_managed {
             status.facts.get_or_insert_default().set_pacemaker();
@@ -389,7 +389,7 @@ mod tests {
         let site = Site::new("a");
         let repld = site.mock_repld();
         invalidate(site.node(), false, 0).unwrap();
-        repld.change(|r| repl_testing::add_volume(&mut r.status, DiskState::Inconsistent));
+        repld.change(|r| repl_testing::add_volume(r, DiskState::Inconsistent));
         assert!(
             invalidate(site.node(), false, 0)
                 .unwrap_err()
@@ -408,8 +408,7 @@ mod tests {
             ("pbx", true, false),
             ("other", false, false),
         ] {
-            repld
-                .change(|r| (r.status.resource, r.status.node) = (resource.into(), "pbx-x".into()));
+            repld.change(|r| (r.resource, r.node) = (resource.into(), "pbx-x".into()));
             assert_eq!(
                 first_status(site.node(), named).is_ok(),
                 is_shown,

@@ -8,10 +8,10 @@ use repl_base::nodes::room::{Need, Size, Survey};
 use repl_base::nodes::send::{send, send_with_bar};
 use repl_base::system::blkid;
 use repl_base::ui::bar::Waiting;
-use repl_cluster::admin::client::{Client, report_of, status_of};
+use repl_cluster::admin::client::{Client, status_of};
 use repl_cluster::admin::hold::{self, HoldId};
 use repl_cluster::admin::protocol::Request;
-use repl_cluster::admin::{AdminError, Code, ExitCode, Report, Role, Suspended};
+use repl_cluster::admin::{AdminError, Code, ExitCode, Role, Status, Suspended};
 use repl_cluster::config::{Config, Node, VOLUME_BYTES_MAX, Volume};
 use repl_cluster::node::mounts;
 use repl_volume::hiding;
@@ -19,7 +19,7 @@ use repl_volume::hiding;
 use super::{confirm, requests};
 
 /// Returns the volumes that `wanted` would add or grow, on a node with this report.
-fn growing<'v>(report: &Report, wanted: &'v [Volume]) -> Vec<&'v Volume> {
+fn growing<'v>(report: &Status, wanted: &'v [Volume]) -> Vec<&'v Volume> {
     let has = |name: &str| report.volumes.iter().find(|own| own.name == name);
     let grows = |v: &&Volume| has(&v.name).is_none_or(|own| own.size < v.size_bytes);
     wanted.iter().filter(grows).collect()
@@ -39,7 +39,7 @@ fn need_of(host: &Node, volumes: &[&Volume]) -> Need {
 /// Refuses to add or grow a volume unless every host has the room. Leaves all other refusals, as on a
 /// Secondary, to `repld`.
 fn require_room(config: &Config, node: &Node, volume: &Volume) -> Result<(), Failure> {
-    let report = report_of(node)?;
+    let report = status_of(node)?;
     let volumes = growing(&report, std::slice::from_ref(volume));
     if volumes.is_empty() || report.role != Role::Primary || volume.size_bytes > VOLUME_BYTES_MAX {
         return Ok(());
@@ -121,7 +121,7 @@ pub(super) fn require_room_for_copy(
     name: &str,
 ) -> Result<(), Failure> {
     let report = requests::optional_report(node);
-    let primary = report.and_then(|report| report.status.primary);
+    let primary = report.and_then(|report| report.primary);
     let source = primary.and_then(|name| Some(config.node(&name).ok()?.1));
     let source = source.filter(|source| source.name != target);
     let survey = Survey::for_copy(config, node, source, config.node(target)?.1);
@@ -156,7 +156,7 @@ pub(super) fn resize(
     force: bool,
     timeout_ms: u64,
 ) -> Result<(), Failure> {
-    let mut present = report_of(node)?.status.volumes.into_iter();
+    let mut present = status_of(node)?.volumes.into_iter();
     if present.any(|own| own.name == volume.name) {
         require_room(config, node, volume)?;
     }
@@ -200,7 +200,7 @@ fn is_block_device(path: &Path) -> bool {
 
 /// Names the contents of each device that `invalidate` overwrites, if one is not this node's own.
 pub(super) fn warn_of_foreign_stores(config: &Config, node: &Node) {
-    if !report_of(node).is_ok_and(|report| report.codes(config).contains(&Code::WrongStore)) {
+    if !status_of(node).is_ok_and(|report| report.codes(config).contains(&Code::WrongStore)) {
         return;
     }
     for volume in &config.volumes {
@@ -233,8 +233,7 @@ pub(super) fn may_be_last_copy(config: &Config, node: &Node) -> bool {
     is_data(&node)
         && !on_disk::is_running(&node.data_dir)
         && on_disk::has_history(node)
-        && !(queries::reports_of(config, node, others.filter(is_data)).iter())
-            .any(|report| is_current(report))
+        && !(queries::reports_of(config, node, others.filter(is_data)).iter()).any(is_current)
 }
 
 /// The default limit of a hold, so that a killed script cannot stop the writes for good.
@@ -298,7 +297,7 @@ mod tests {
             (Suspended::Quorum, false),
             (Suspended::No, false),
         ] {
-            repld.change(|r| r.status.suspended = suspended);
+            repld.change(|r| r.suspended = suspended);
             assert_eq!(resume_io(site.node()).is_ok(), succeeds, "{suspended}");
             assert_eq!(repld.take_commands(), [Request::ResumeIo]);
         }

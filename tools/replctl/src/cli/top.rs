@@ -13,7 +13,7 @@ use repl_cluster::admin::activity::Counters;
 use repl_cluster::admin::client::Client;
 use repl_cluster::admin::feed::Look;
 use repl_cluster::admin::protocol::{Request, Response};
-use repl_cluster::admin::{Judgement, Report, Silence, timestamp};
+use repl_cluster::admin::{Judgement, Silence, Status, timestamp};
 use repl_cluster::config::{Config, Node};
 use serde::Serialize;
 
@@ -71,7 +71,7 @@ impl Source {
     }
 }
 
-fn counters(client: &mut Client, report: &Report) -> Result<Option<Counters>, Silence> {
+fn counters(client: &mut Client, report: &Status) -> Result<Option<Counters>, Silence> {
     if report.file_systems.is_some()
         && let Response::Counters(counters) = client.request(&Request::Counters)?
     {

@@ -5,11 +5,11 @@ use repl_base::Failure;
 use repl_base::nodes::queries;
 use repl_base::nodes::send::send_with_bar;
 use repl_base::ui::bar::Waiting;
-use repl_cluster::admin::client::{Client, report_of};
+use repl_cluster::admin::client::{Client, status_of};
 use repl_cluster::admin::last_host::LastHost;
 use repl_cluster::admin::protocol::Request;
 use repl_cluster::admin::votes::Decision;
-use repl_cluster::admin::{Connection, Membership, PeerStatus, Report};
+use repl_cluster::admin::{Connection, Membership, PeerStatus, Status};
 use repl_cluster::config::{Config, Node, NodeRole};
 
 use super::requests::optional_report;
@@ -39,7 +39,7 @@ pub(super) fn force(config: &Config, node: &Node, args: &PromoteArgs) -> Result<
     let look = || address_in_use::check(config, node, args.allow_address_in_use);
     look()?;
     confirm::force(&config.resource, &node.name)?;
-    let before = match report_of(node).map(|report| without_silent_hosts(config, node, report)) {
+    let before = match status_of(node).map(|report| without_silent_hosts(config, node, report)) {
         Err(error) if config.continues_alone => return Err(error.into()),
         other => other,
     };
@@ -52,7 +52,7 @@ pub(super) fn force(config: &Config, node: &Node, args: &PromoteArgs) -> Result<
     }
     send_promote(node, args.timeout * 1000, true)?;
     // The promotion has succeeded, whether or not its status can be read.
-    if let (Ok(before), Ok(report)) = (before, report_of(node)) {
+    if let (Ok(before), Ok(report)) = (before, status_of(node)) {
         for line in old_nodes(config, &before, &report) {
             eprintln!("replctl: {line}");
         }
@@ -62,7 +62,7 @@ pub(super) fn force(config: &Config, node: &Node, args: &PromoteArgs) -> Result<
 
 /// Shows a host as connected only if it answers now. The connection to a host that was cut off lasts
 /// until its time-out.
-fn without_silent_hosts(config: &Config, node: &Node, mut report: Report) -> Report {
+fn without_silent_hosts(config: &Config, node: &Node, mut report: Status) -> Status {
     let hosts = queries::other_hosts(config, node);
     let connected = hosts.filter(|host| queries::is_connected(&report, &host.name));
     let if_silent = |host: &Node| {
@@ -74,7 +74,7 @@ fn without_silent_hosts(config: &Config, node: &Node, mut report: Report) -> Rep
             .into_iter()
             .flatten(),
     );
-    for peer in &mut report.status.peers {
+    for peer in &mut report.peers {
         if silent.contains(&peer.name) {
             peer.connection = Connection::Connecting;
         }
@@ -84,8 +84,8 @@ fn without_silent_hosts(config: &Config, node: &Node, mut report: Report) -> Rep
 
 /// One line for each node that the forced promotion has left behind. A script has just confirmed
 /// that the other hosts are off, so it is told only about those that were found running.
-fn old_nodes(config: &Config, before: &Report, after: &Report) -> Vec<String> {
-    let peer_is = |report: &Report, name: &str, holds: fn(&PeerStatus) -> bool| {
+fn old_nodes(config: &Config, before: &Status, after: &Status) -> Vec<String> {
+    let peer_is = |report: &Status, name: &str, holds: fn(&PeerStatus) -> bool| {
         let mut peers = report.peers.iter();
         peers.any(|peer| peer.name == name && holds(peer))
     };
@@ -132,7 +132,7 @@ pub(super) fn restore_vote(config: &Config, node: &Node) -> Result<(), Failure> 
             None => "this cluster has no witness, and only a witness withholds its vote".into(),
         }));
     }
-    let Some(forced) = report_of(node)?.votes.superseded_by else {
+    let Some(forced) = status_of(node)?.votes.superseded_by else {
         eprintln!("replctl: {} does not withhold its vote", node.name);
         return Ok(());
     };
@@ -149,7 +149,7 @@ pub(super) fn restore_vote(config: &Config, node: &Node) -> Result<(), Failure> 
 /// Continues with the data nodes' logs, although the witness remembers newer records.
 pub(super) fn overrule_witness(config: &Config, node: &Node) -> Result<(), Failure> {
     // Without such a witness the node refuses, and gives the reason.
-    let ahead = report_of(node)?.votes.ahead;
+    let ahead = status_of(node)?.votes.ahead;
     let loss = ahead.as_ref().map(|ahead| {
         format!(
             "{} is overruled, and the records after {}, up to {} at least, are given up. They \
@@ -180,10 +180,10 @@ mod tests {
     #[test]
     fn a_forced_promotion_names_each_node_that_it_left_out() {
         let site = repl_testing::Site::new("abcw");
-        let before = Report::from(repl_testing::example_status());
+        let before = repl_testing::example_status();
         let mut after = before.clone();
-        after.status.peers[0].membership = Some(Membership::Out);
-        after.status.peers.push(PeerStatus {
+        after.peers[0].membership = Some(Membership::Out);
+        after.peers.push(PeerStatus {
             name: "pbx-w".into(),
             ..after.peers[0].clone()
         });

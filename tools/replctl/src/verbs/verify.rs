@@ -185,7 +185,7 @@ fn unfit_peers(status: &Status) -> Vec<String> {
 }
 
 fn status(client: &mut Client) -> Result<Status, Failure> {
-    Ok(report_in(client.request(&Request::Status)?)?.status)
+    report_in(client.request(&Request::Status)?)
 }
 
 /// Updates the progress bar.
@@ -415,17 +415,11 @@ mod tests {
                 },
             )
         };
-        repld.change(|r| r.status.verify.last = Some(verified(1)));
+        repld.change(|r| r.verify.last = Some(verified(1)));
         assert!(!run(true).unwrap_err().line().contains("pbx-c"));
         repld.change(|r| {
-            r.status.role = Role::Secondary;
-            r.status
-                .verify
-                .last
-                .as_mut()
-                .unwrap()
-                .missed
-                .push("pbx-c".into());
+            r.role = Role::Secondary;
+            r.verify.last.as_mut().unwrap().missed.push("pbx-c".into());
         });
         run(true).unwrap();
         assert!(

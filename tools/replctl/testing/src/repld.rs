@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 
 use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::admin::{
-    AdminError, DiskState, ExitCode, Report, Role, Status, VerifyCounts, VerifyResult,
-    WriteLeaseStatus, to_line,
+    AdminError, DiskState, ExitCode, Role, Status, VerifyCounts, VerifyResult, WriteLeaseStatus,
+    to_line,
 };
 use repl_cluster::config::NodeRole;
 use repl_volume::create::{Contents, create};
@@ -20,13 +20,13 @@ use super::Site;
 pub struct MockRepld(Arc<Mutex<State>>);
 
 struct State {
-    report: Report,
+    report: Status,
     commands: Vec<Request>,
     refuses: bool,
 }
 
 impl MockRepld {
-    pub fn change(&self, change: impl FnOnce(&mut Report)) {
+    pub fn change(&self, change: impl FnOnce(&mut Status)) {
         change(&mut self.0.lock().unwrap().report);
     }
 
@@ -45,8 +45,8 @@ impl State {
         match request {
             Request::Status => return Response::Status(Box::new(self.report.clone())),
             _ if self.refuses => {}
-            Request::Promote { .. } => self.report.status.role = Role::Primary,
-            Request::Demote { .. } => self.report.status.role = Role::Secondary,
+            Request::Promote { .. } => self.report.role = Role::Primary,
+            Request::Demote { .. } => self.report.role = Role::Secondary,
             _ => {}
         }
         self.commands.push(request);
@@ -75,7 +75,7 @@ impl Site {
     pub fn mock_repld(&self) -> MockRepld {
         let listener = UnixListener::bind(self.node().admin_socket()).unwrap();
         let state = Arc::new(Mutex::new(State {
-            report: example_status().into(),
+            report: example_status(),
             commands: Vec::new(),
             refuses: false,
         }));

@@ -1,7 +1,7 @@
 //! Renders a card for each node, with its role, its health, any advice, and its host's services.
 
 use maud::{Markup, html};
-use repl_cluster::admin::{Cause, Connection, DiskState, Health, Report, Role, Status};
+use repl_cluster::admin::{Cause, Connection, DiskState, Health, Role, Status};
 use repl_cluster::config::{Node, NodeRole};
 
 use super::{Controls, name, primary, report, status};
@@ -77,7 +77,7 @@ fn health(info: &NodeInfo) -> &'static str {
 }
 
 /// Renders a node's health reason, its notices, and the state of its volumes.
-fn disk(status: &Report, causes: &[Cause]) -> Markup {
+fn disk(status: &Status, causes: &[Cause]) -> Markup {
     let volumes = &status.volumes;
     let all = volumes.first().map(|first| first.disk_state);
     let all = all.filter(|state| volumes.iter().all(|volume| volume.disk_state == *state));

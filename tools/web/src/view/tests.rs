@@ -51,7 +51,7 @@ fn shown(text: &str) -> String {
     status.peers[0].connection_reason = Some(text.into());
     let infos = [
         NodeInfo {
-            disk: Some(Ok(Arc::new(status.into()))),
+            disk: Some(Ok(Arc::new(status))),
             host: Some(Ok(Arc::new(facts(text)))),
             ..NodeInfo::default()
         },
@@ -184,7 +184,7 @@ fn three_nodes() -> Board {
 
 fn reporting(status: Status) -> NodeInfo {
     NodeInfo {
-        disk: Some(Ok(Arc::new(status.into()))),
+        disk: Some(Ok(Arc::new(status))),
         ..NodeInfo::default()
     }
 }

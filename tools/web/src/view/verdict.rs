@@ -75,7 +75,6 @@ fn sentence(text: &str, board: &Board) -> String {
 #[cfg(test)]
 mod tests {
     use repl_cluster::admin::Advice;
-    use repl_cluster::admin::Report;
 
     use super::*;
 
@@ -89,9 +88,7 @@ mod tests {
     #[test]
     fn a_step_that_can_lose_data_lacks_its_answer() {
         let config = repl_testing::Site::new("abc").config;
-        let mut found = Report::from(repl_testing::example_status())
-            .causes(&config)
-            .remove(0);
+        let mut found = repl_testing::example_status().causes(&config).remove(0);
         found.advice = vec![
             Advice::run("a", "force it", "replctl promote --force")
                 .confirmed("pbx")

@@ -154,8 +154,8 @@ fn a_journal_is_full_from_seven_eighths_and_a_witness_has_no_stale_volumes() {
 #[test]
 fn each_code_of_a_report_is_listed_once_and_a_conflict_hides_the_other_states() {
     let config = Config::parse("r.toml".as_ref(), NODE).unwrap();
-    let mut report = Report::from(crate::fixtures::example());
-    report.status.quorum = Some(false);
+    let mut report = crate::fixtures::example();
+    report.quorum = Some(false);
     let finding = |code| Finding::new(code, crate::admin::Severity::Degraded, "", "");
     report.findings = vec![finding(Code::DiskFull), finding(Code::DiskFull)];
     report.unlisted_nodes.push(crate::admin::UnlistedNode {

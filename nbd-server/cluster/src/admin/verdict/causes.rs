@@ -16,7 +16,7 @@ use crate::admin::admitted::has_second_copy;
 use crate::admin::inventory::awaits_protect;
 use crate::admin::primary::primary_among;
 use crate::admin::{
-    Advice, Code, Finding, Health, Membership, PeerStatus, Report, Role, Severity, repairs,
+    Advice, Code, Finding, Health, Membership, PeerStatus, Role, Severity, Status, repairs,
 };
 use crate::config::{Node, NodeRole};
 
@@ -131,7 +131,7 @@ pub(super) const EFFECTS_OF_PROTECT: [Code; 4] = [
     Code::UnusedEdit,
 ];
 
-pub(super) fn unfinished_protect(report: &Report) -> Option<&Finding> {
+pub(super) fn unfinished_protect(report: &Status) -> Option<&Finding> {
     report.findings.iter().find(|finding| {
         finding.code() == Some(Code::Unprotected)
             && !finding.spares_service
@@ -139,12 +139,12 @@ pub(super) fn unfinished_protect(report: &Report) -> Option<&Finding> {
     })
 }
 
-fn has_step_on(report: &Report, advice: &[Advice]) -> bool {
+fn has_step_on(report: &Status, advice: &[Advice]) -> bool {
     advice.iter().any(|step| step.host == report.node)
 }
 
 /// Whether an unfinished `replctl protect` on the host of `report` explains the cause.
-fn is_part_of_protect(report: &Report, cause: &Cause) -> bool {
+fn is_part_of_protect(report: &Status, cause: &Cause) -> bool {
     let is_effect = EFFECTS_OF_PROTECT.iter().any(|code| cause.is(*code));
     unfinished_protect(report).is_some_and(|unfinished| match cause.is(Code::Unprotected) {
         // The Primary also reports a standby that is not set up.
@@ -170,7 +170,7 @@ fn in_own_words(node: &Node, reason: &str) -> Cause {
     Cause::new(Code::NodeFault, Some(&node.name), Urgency::Fault, text).with([repairs::log(node)])
 }
 
-fn of_findings(cluster: &ClusterView<'_>, report: &Report) -> Vec<Cause> {
+fn of_findings(cluster: &ClusterView<'_>, report: &Status) -> Vec<Cause> {
     let name = report.node.as_str();
     let has_rift = ailment(report) == Some(Ailment::OtherHistory);
     let mut others = cluster.reports().filter(|other| other.node != name);
@@ -212,7 +212,7 @@ fn of_state(
     cluster: &ClusterView<'_>,
     primary: Option<&str>,
     node: &Node,
-    report: &Report,
+    report: &Status,
 ) -> Option<Cause> {
     let (config, name) = (cluster.config, node.name.as_str());
     let text = format!("{name}: {}", report.state_headline());

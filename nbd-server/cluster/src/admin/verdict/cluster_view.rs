@@ -9,8 +9,7 @@ use super::{Cause, Reply};
 use crate::admin::facts::topics::PACEMAKER;
 use crate::admin::primary::{primary_among, serves};
 use crate::admin::{
-    Code, Connection, Health, Membership, PeerStatus, Report, Role, Severity, Silence, SilenceKind,
-    Status,
+    Code, Connection, Health, Membership, PeerStatus, Role, Severity, Silence, SilenceKind, Status,
 };
 use crate::config::{Config, Node, NodeRole};
 
@@ -22,7 +21,7 @@ pub(super) enum Service<'a> {
     /// Both nodes serve, with different data. The first was promoted by force, if that is known.
     Split(&'a str, &'a str),
     /// This node is Primary, but cannot serve.
-    Stalled(&'a Report),
+    Stalled(&'a Status),
     /// No node is known to be Primary.
     Absent,
 }
@@ -69,7 +68,7 @@ pub(super) fn followed(status: &Status) -> Option<&str> {
 }
 
 /// Returns what is wrong with a node, apart from its findings.
-pub(super) fn ailment(report: &Report) -> Option<Ailment> {
+pub(super) fn ailment(report: &Status) -> Option<Ailment> {
     match &report.diagnosis {
         Some(diagnosis) => diagnosis.ailment(),
         // Without codes, the node's own words are shown.
@@ -79,7 +78,7 @@ pub(super) fn ailment(report: &Report) -> Option<Ailment> {
 }
 
 /// Returns why the node `name` takes no part in the resource of the reporting node.
-pub(super) fn outsider(report: &Report, name: &str) -> Option<Ailment> {
+pub(super) fn outsider(report: &Status, name: &str) -> Option<Ailment> {
     report.diagnosis.as_ref()?.outsider(name)
 }
 
@@ -113,7 +112,7 @@ impl<'a> ClusterView<'a> {
         self.nodes().map(|node| node.name.as_str())
     }
 
-    pub(super) fn reports(&self) -> impl Iterator<Item = &'a Report> + Clone {
+    pub(super) fn reports(&self) -> impl Iterator<Item = &'a Status> + Clone {
         self.replies.iter().filter_map(|(_, reply)| (*reply)?.ok())
     }
 
@@ -121,7 +120,7 @@ impl<'a> ClusterView<'a> {
         self.replies.iter().find(|(node, _)| node.name == name)?.1
     }
 
-    pub(super) fn report(&self, name: &str) -> Option<&'a Report> {
+    pub(super) fn report(&self, name: &str) -> Option<&'a Status> {
         self.reply(name)?.ok()
     }
 
@@ -283,7 +282,7 @@ impl<'a> ClusterView<'a> {
 
     /// Finds the node that serves.
     pub(super) fn service(&self) -> Service<'a> {
-        let is_primary = |report: &&Report| report.role == Role::Primary;
+        let is_primary = |report: &&Status| report.role == Role::Primary;
         let primary = primary_among(self.reports(), |report| report);
         // A Primary that does not answer here serves if another node is connected to it. The
         // connection to a host without power stays open for a while after its lease has ended.
@@ -316,13 +315,13 @@ impl<'a> ClusterView<'a> {
 }
 
 /// Whether `one` does not count `other`, as after its forced promotion.
-fn excludes(one: &Report, other: &Report) -> bool {
+fn excludes(one: &Status, other: &Status) -> bool {
     peer(one, &other.node).is_some_and(|peer| peer.membership == Some(Membership::Out))
 }
 
 /// Whether two nodes that each have a Primary belong to different histories.
-fn have_forked(one: &Report, other: &Report) -> bool {
-    let shuns = |one: &Report, other: &Report| {
+fn have_forked(one: &Status, other: &Status) -> bool {
+    let shuns = |one: &Status, other: &Status| {
         let view = peer(one, &other.node);
         view.is_some_and(|view| view.connection == Connection::StandAlone) || excludes(one, other)
     };

@@ -6,9 +6,7 @@ use super::harm::Harm;
 use super::{Cause, Urgency};
 use crate::admin::inventory::awaits_protect;
 use crate::admin::placement::Fitness;
-use crate::admin::{
-    Code, DiskState, Finding, Health, Membership, PeerStatus, Replication, Report, Status,
-};
+use crate::admin::{Code, DiskState, Finding, Health, Membership, PeerStatus, Replication, Status};
 
 /// Returns the cause that keeps the service from the node `name`. `state` follows "NODE is".
 fn flaw(name: &str, harm: Harm, state: &str, text: String) -> Cause {
@@ -40,7 +38,7 @@ fn of_finding(name: &str, finding: &Finding) -> Cause {
 
 /// Returns the findings that would keep the service from running on a node, or a witness from
 /// voting.
-pub(super) fn grave_findings(report: &Report) -> impl Iterator<Item = &Finding> {
+pub(super) fn grave_findings(report: &Status) -> impl Iterator<Item = &Finding> {
     report
         .findings
         .iter()
@@ -51,8 +49,8 @@ pub(super) fn grave_findings(report: &Report) -> impl Iterator<Item = &Finding> 
 /// includes the remedy. Some flaws show only beside the report of the Primary.
 pub(super) fn flaws(
     cluster: &ClusterView<'_>,
-    report: &Report,
-    primary: Option<&Report>,
+    report: &Status,
+    primary: Option<&Status>,
 ) -> impl Iterator<Item = Cause> + use<> {
     const NOT_SET_UP: &str = "not set up for the service";
     let (name, mut flaws) = (&report.node, Vec::new());
@@ -99,14 +97,14 @@ pub(super) fn flaws(
     flaws.into_iter()
 }
 
-pub(super) fn lacks_gateway(report: &Report) -> bool {
+pub(super) fn lacks_gateway(report: &Status) -> bool {
     report
         .service
         .as_ref()
         .is_some_and(|service| service.gateway_lost)
 }
 
-fn lost_networks(report: &Report) -> &[String] {
+fn lost_networks(report: &Status) -> &[String] {
     report
         .service
         .as_ref()
@@ -116,7 +114,7 @@ fn lost_networks(report: &Report) -> &[String] {
 /// Whether a node could take over, judged only by states that the loss of the Primary leaves alone.
 /// Otherwise all nodes would briefly pass each other over, and request promotion together.
 #[must_use]
-pub fn is_ready(report: &Report) -> bool {
+pub fn is_ready(report: &Status) -> bool {
     let is_broken = |state| matches!(state, DiskState::Failed | DiskState::Inconsistent);
     // The other findings repeat the state of `auto-failover`, or follow from a lost Primary.
     let is_about_host = |finding: &Finding| {

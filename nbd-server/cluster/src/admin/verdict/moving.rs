@@ -8,9 +8,7 @@ use super::cluster_view::{ClusterView, peer};
 use super::fitness::{flaws, has_caught_up, lacks_gateway};
 use super::harm::Answer;
 use crate::admin::service::Phase;
-use crate::admin::{
-    AdminError, Connection, DiskState, ExitCode, Membership, Report, Status, Suspended,
-};
+use crate::admin::{AdminError, Connection, DiskState, ExitCode, Membership, Status, Suspended};
 
 pub(super) fn judge(
     cluster: &ClusterView<'_>,
@@ -49,8 +47,8 @@ pub(super) fn judge(
 }
 
 /// Whether both nodes report a finding like `flaw` about themselves.
-fn is_shared(primary: &Report, target: &Report, flaw: &Cause) -> bool {
-    let has = |report: &Report| report.findings.iter().any(|own| own.code == flaw.code);
+fn is_shared(primary: &Status, target: &Status, flaw: &Cause) -> bool {
+    let has = |report: &Status| report.findings.iter().any(|own| own.code == flaw.code);
     has(primary) && has(target)
 }
 

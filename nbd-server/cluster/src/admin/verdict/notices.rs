@@ -5,12 +5,12 @@ use super::Cause;
 use super::causes::{EFFECTS_OF_PROTECT, unfinished_protect};
 use super::texts::{NO_PRIMARY, Notice};
 use crate::admin::facts::topics::PACEMAKER;
-use crate::admin::{Code, Finding, Report, Severity};
+use crate::admin::{Code, Finding, Severity, Status};
 
 const NOT_PROMOTED: &str =
     "nobody serves: Pacemaker has promoted no node; replctl status --all says why";
 
-impl Report {
+impl Status {
     /// The parts of the notice on which the verdict, with these `causes`, has not decided.
     #[must_use]
     pub fn notices_beside(&self, causes: &[Cause]) -> Vec<String> {
@@ -59,7 +59,7 @@ mod tests {
         status.notice = format!("{NO_PRIMARY}; expires");
         let notices = [Code::NoAutoFailover, Code::NoSparePath, Code::BadAddress]
             .map(|code| Finding::new(code, Severity::Notice, code.name(), "act"));
-        let mut report = Report::merge(status.clone(), notices.into());
+        let mut report = Status::merge(status.clone(), notices.into());
         assert_eq!(
             report.notices_beside(&[]),
             [

@@ -9,10 +9,10 @@ use super::{Cause, Urgency, pair};
 use crate::admin::last_host::LastHost;
 use crate::admin::quorums::quorum_of;
 use crate::admin::{
-    Advice, Code, DiskState, Health, Membership, Report, Role, SilenceKind, repairs,
+    Advice, Code, DiskState, Health, Membership, Role, SilenceKind, Status, repairs,
 };
 
-fn has_disks(report: &Report, is_good: impl Fn(DiskState) -> bool) -> bool {
+fn has_disks(report: &Status, is_good: impl Fn(DiskState) -> bool) -> bool {
     !report.volumes.is_empty() && report.volumes.iter().all(|v| is_good(v.disk_state))
 }
 
@@ -22,12 +22,12 @@ pub(super) fn is_new(cluster: &ClusterView<'_>) -> bool {
     cluster.reports().all(|r| r.epoch == 0 && !is_recreated(r))
 }
 
-fn has_foreign_stores(report: &Report) -> bool {
+fn has_foreign_stores(report: &Status) -> bool {
     ailment(report) == Some(Ailment::ForeignStores)
 }
 
 /// The Secondaries whose own state allows a promotion, once they have the newest records.
-fn eligible<'a>(cluster: &ClusterView<'a>) -> impl Iterator<Item = &'a Report> {
+fn eligible<'a>(cluster: &ClusterView<'a>) -> impl Iterator<Item = &'a Status> {
     cluster.reports().filter(|report| {
         report.role == Role::Secondary
             && report.quorum == Some(true)
@@ -38,7 +38,7 @@ fn eligible<'a>(cluster: &ClusterView<'a>) -> impl Iterator<Item = &'a Report> {
 
 /// Whether a node still reaches a majority without the peers that are connected, but could not
 /// store its promise or its first record.
-pub(super) fn has_usable_votes(cluster: &ClusterView<'_>, report: &Report) -> bool {
+pub(super) fn has_usable_votes(cluster: &ClusterView<'_>, report: &Status) -> bool {
     let is_unusable = |name: &str| {
         cluster.report(name).is_some_and(|peer| {
             let is_witness = peer.role == Role::Witness;
@@ -56,7 +56,7 @@ pub(super) fn has_usable_votes(cluster: &ClusterView<'_>, report: &Report) -> bo
 }
 
 /// The nodes on which `promote` succeeds.
-pub(super) fn candidates<'a>(cluster: &ClusterView<'a>) -> impl Iterator<Item = &'a Report> {
+pub(super) fn candidates<'a>(cluster: &ClusterView<'a>) -> impl Iterator<Item = &'a Status> {
     let is_ready_and_new = is_new(cluster) && cluster.away().is_empty();
     eligible(cluster).filter(move |report| {
         (is_ready_and_new || has_disks(report, |disk| disk == DiskState::UpToDate))
@@ -66,7 +66,7 @@ pub(super) fn candidates<'a>(cluster: &ClusterView<'a>) -> impl Iterator<Item = 
 
 /// The members that can serve in place of a node that has lost its store. If that node has the
 /// newest records, a promotion fetches them from its journal.
-pub(super) fn substitutes<'a>(cluster: &ClusterView<'a>) -> impl Iterator<Item = &'a Report> {
+pub(super) fn substitutes<'a>(cluster: &ClusterView<'a>) -> impl Iterator<Item = &'a Status> {
     let is_needed = cluster.reports().any(has_foreign_stores);
     eligible(cluster).filter(move |report| {
         is_needed
@@ -79,7 +79,7 @@ pub(super) fn substitutes<'a>(cluster: &ClusterView<'a>) -> impl Iterator<Item =
 }
 
 /// The nodes that `auto-failover` is about to promote.
-pub(super) fn heirs<'a>(cluster: &ClusterView<'a>) -> impl Iterator<Item = &'a Report> {
+pub(super) fn heirs<'a>(cluster: &ClusterView<'a>) -> impl Iterator<Item = &'a Status> {
     let is_automatic =
         cluster.config.failover.is_some() && !is_new(cluster) && !cluster.in_maintenance();
     candidates(cluster).filter(move |report| {
@@ -88,7 +88,7 @@ pub(super) fn heirs<'a>(cluster: &ClusterView<'a>) -> impl Iterator<Item = &'a R
 }
 
 /// Returns the node with the longest log, and of several the first member.
-pub(super) fn newest<'a>(reports: impl Iterator<Item = &'a Report>) -> Option<&'a Report> {
+pub(super) fn newest<'a>(reports: impl Iterator<Item = &'a Status>) -> Option<&'a Status> {
     reports.min_by_key(|report| {
         let is_member = report.membership == Some(Membership::Member);
         std::cmp::Reverse((report.epoch, report.seq.durable, is_member))
@@ -132,7 +132,7 @@ pub(super) fn why(cluster: &ClusterView<'_>, causes: &[Cause]) -> String {
             None => format!("{name} is Primary, but cannot serve without quorum{down}"),
         };
     }
-    let waiting = |report: &&Report| ailment(report) == Some(Ailment::DataMissing);
+    let waiting = |report: &&Status| ailment(report) == Some(Ailment::DataMissing);
     if cluster.reports().next().is_none() {
         "no node answers".to_owned()
     } else if candidates(cluster).next().is_some() {
@@ -186,7 +186,7 @@ pub(super) fn cause(cluster: &ClusterView<'_>, known: &[Cause]) -> Option<Cause>
 /// The cause while a witness votes for the history from before a forced promotion, as after
 /// `restore-vote`. Each history can then get a Primary, and the operator has to choose.
 pub(super) fn kept_history(cluster: &ClusterView<'_>) -> Option<Cause> {
-    let is_voting = |r: &&Report| r.role == Role::Witness && r.votes.superseded_by.is_none();
+    let is_voting = |r: &&Status| r.role == Role::Witness && r.votes.superseded_by.is_none();
     let witness = &cluster.reports().find(is_voting)?.node;
     let old = newest(cluster.reports().filter(|report| {
         report.role == Role::Secondary
@@ -232,12 +232,12 @@ pub(super) fn force_for_admission(cluster: &ClusterView<'_>, primary: &str) -> O
     })
 }
 
-fn lacks_quorum(report: &Report) -> bool {
+fn lacks_quorum(report: &Status) -> bool {
     report.quorum != Some(true)
 }
 
 /// The cause that one node's report shows, when the other nodes were not asked.
-fn partial(cluster: &ClusterView<'_>, report: &Report) -> Option<Cause> {
+fn partial(cluster: &ClusterView<'_>, report: &Status) -> Option<Cause> {
     let code = match ailment(report)? {
         Ailment::NoMajority => Code::NoQuorum,
         Ailment::DataMissing | Ailment::NeverPromoted => Code::NoPrimary,
@@ -249,7 +249,7 @@ fn partial(cluster: &ClusterView<'_>, report: &Report) -> Option<Cause> {
 }
 
 /// Returns the step with `confirm-stopped`, if the node of `report` would serve after it.
-fn confirmation(cluster: &ClusterView<'_>, report: &Report) -> Option<Advice> {
+fn confirmation(cluster: &ClusterView<'_>, report: &Status) -> Option<Advice> {
     let (config, host) = (cluster.config, report.node.as_str());
     let partner = quorum_of(config, report).partner_of(host)?;
     let is_primary = report.role == Role::Primary;
@@ -266,7 +266,7 @@ fn last_resort(cluster: &ClusterView<'_>, known: &[Cause]) -> Option<Advice> {
     let links = [Code::NotConnected, Code::Standalone, Code::Refused];
     let is_link = |c: &Cause| links.into_iter().any(|code| c.is(code)) && c.node.is_none();
     // A decision about the witness loses less than another forced promotion.
-    let is_disputed = |r: &Report| !r.votes.withheld.is_empty() || r.votes.ahead.is_some();
+    let is_disputed = |r: &Status| !r.votes.withheld.is_empty() || r.votes.ahead.is_some();
     if !cluster.is_complete()
         || is_new(cluster)
         || substitutes(cluster).next().is_some()
@@ -283,7 +283,7 @@ fn last_resort(cluster: &ClusterView<'_>, known: &[Cause]) -> Option<Advice> {
     };
     let away = cluster.away();
     let blank: Vec<_> = cluster.names().filter(is_blank).collect();
-    let has_image = |report: &&Report| {
+    let has_image = |report: &&Status| {
         has_disks(report, |disk| {
             !matches!(disk, DiskState::Inconsistent | DiskState::Failed)
         }) && ailment(report) != Some(Ailment::Conflict)

@@ -1,6 +1,6 @@
 //! Chooses among the hosts' views of Pacemaker.
 
-use crate::admin::Report;
+use crate::admin::Status;
 use crate::admin::facts::pacemaker::{NoView, View};
 use crate::admin::facts::topics::PACEMAKER_VIEW;
 
@@ -19,20 +19,20 @@ pub(super) enum Pacemaker {
 }
 
 /// Returns a host's view or its reason, if it was asked.
-fn seen(report: &Report) -> Option<Result<View, NoView>> {
+fn seen(report: &Status) -> Option<Result<View, NoView>> {
     let facts = report.facts.as_ref().filter(|f| f.has(&PACEMAKER_VIEW))?;
     Some(facts.get(&PACEMAKER_VIEW).map_err(NoView::from))
 }
 
-pub(super) fn is_stopped_on(report: &Report) -> bool {
+pub(super) fn is_stopped_on(report: &Status) -> bool {
     seen(report) == Some(Err(NoView::Stopped))
 }
 
 impl Pacemaker {
     /// Chooses the newest view of the partition that has quorum. `serving` is the node that serves.
     pub(super) fn of<'a>(
-        reports: impl Iterator<Item = &'a Report>,
-        serving: Option<&Report>,
+        reports: impl Iterator<Item = &'a Status>,
+        serving: Option<&Status>,
     ) -> Self {
         let all = reports.filter_map(|report| Some((report.node.clone(), seen(report)?)));
         // Of several reasons, the one that says most about the whole cluster counts.

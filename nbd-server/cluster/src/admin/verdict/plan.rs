@@ -11,7 +11,7 @@ use super::cluster_view::{ClusterView, Service};
 use super::outage::{self, candidates, heirs, is_new, newest};
 use super::{Cause, Unused, Urgency, pacemaker};
 use crate::admin::advice::Action;
-use crate::admin::{Advice, Code, Report, SilenceKind, repairs};
+use crate::admin::{Advice, Code, SilenceKind, Status, repairs};
 
 /// The host on which the plan ends.
 #[derive(Clone, Copy)]
@@ -70,14 +70,14 @@ pub(super) fn choose<'a>(cluster: &ClusterView<'a>, known: &[Cause]) -> Option<C
     let former = cluster
         .names()
         .find(|name| lost.as_ref().is_some_and(|last| last.host == *name));
-    let is_user = |report: &&Report| {
+    let is_user = |report: &&Status| {
         !is_managed(cluster) && mounts::has_mount(report) || former == Some(report.node.as_str())
     };
     if let Some(user) = newest(candidates(cluster).filter(is_user)) {
         return choice(user.node.as_str(), Way::Promotion);
     }
     let spare = best.node.as_str();
-    let is_worth_repair = |user: &&Report| {
+    let is_worth_repair = |user: &&Status| {
         user.epoch == best.epoch
             && user.fenced != Some(true)
             && !mounts::can_follow(cluster, user, spare)

@@ -9,7 +9,7 @@ use super::fitness::{flaws, grave_findings};
 use super::pair;
 use crate::admin::quorums::{rules, shares, unlisted_seat};
 use crate::admin::{
-    Code, Connection, DiskState, Health, Membership, PeerStatus, Replication, Report, UnlistedNode,
+    Code, Connection, DiskState, Health, Membership, PeerStatus, Replication, Status, UnlistedNode,
 };
 
 /// The part of a node other than the Primary in the quorum.
@@ -169,7 +169,7 @@ impl<'a> Redundancy<'a> {
                 names.map(standing).collect()
             }
         };
-        let follows = |report: &&Report| report.primary.as_deref() == Some(primary);
+        let follows = |report: &&Status| report.primary.as_deref() == Some(primary);
         let informed = own.or_else(|| cluster.reports().find(follows));
         for node in informed.iter().flat_map(|report| &report.unlisted_nodes) {
             if others.iter().all(|other| other.name != node.name) {

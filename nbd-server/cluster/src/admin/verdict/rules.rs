@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 use super::Cause;
 use super::harm::Harm;
 use crate::admin::facts::{Facts, Topic};
-use crate::admin::{Code, Finding, Report, Severity};
+use crate::admin::{Code, Finding, Severity, Status};
 use crate::config::{Config, Node, NodeRole};
 
 /// The rules for each data host by itself.
@@ -78,7 +78,7 @@ pub struct Unknown {
 impl<'a> Host<'a> {
     /// Returns the host of a data node whose facts were asked for.
     #[must_use]
-    pub fn of(config: &'a Config, report: &'a Report) -> Option<Self> {
+    pub fn of(config: &'a Config, report: &'a Status) -> Option<Self> {
         let node = config.node(&report.node).ok()?.1;
         let facts = report
             .facts

@@ -7,7 +7,7 @@ use super::outage;
 use super::redundancy::Redundancy;
 use super::words::list;
 use crate::admin::quorums::quorum_of;
-use crate::admin::{Code, Report, Role};
+use crate::admin::{Code, Role, Status};
 
 /// The effect of stopping a host. Each text is a sentence for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -166,7 +166,7 @@ fn with_primary(cluster: &ClusterView<'_>, redundancy: &Redundancy<'_>, node: &s
 }
 
 /// Whether a node that is about to take over can do that with only the selected nodes.
-fn takes_over_with(cluster: &ClusterView<'_>, heir: &Report, which: impl Fn(&str) -> bool) -> bool {
+fn takes_over_with(cluster: &ClusterView<'_>, heir: &Status, which: impl Fn(&str) -> bool) -> bool {
     let rest = quorum_of(cluster.config, heir).without(|name| !which(name));
     which(&heir.node) && rest.keeps_lease()
 }

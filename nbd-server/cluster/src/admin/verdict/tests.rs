@@ -329,7 +329,7 @@ fn without_a_primary_the_verdict_is_down_with_the_reason() {
     scene.kill("b");
     scene.ails("c", Health::Down, Ailment::NoMajority, "no majority");
     scene.nobody("nobody serves: no node has quorum: a and b are down");
-    scene.of("c").epoch = 0;
+    scene.report("c").epoch = 0;
     scene.nobody("nobody serves: the first promotion needs all nodes: a and b are down");
     scene.kill("c");
     scene.nobody("nobody serves: no node answers");
@@ -341,7 +341,7 @@ fn a_primary_without_a_majority_does_not_serve() {
     scene.kill("b");
     scene.kill("c");
     scene.ails("a", Health::Down, Ailment::NoMajority, "no majority");
-    scene.of("a").suspended = Suspended::Quorum;
+    scene.report("a").suspended = Suspended::Quorum;
     scene.nobody("nobody serves: a is Primary, but cannot serve without quorum: b and c are down");
 }
 
@@ -349,7 +349,7 @@ fn a_primary_without_a_majority_does_not_serve() {
 fn of_two_primaries_the_newer_epoch_counts_unless_they_have_forked() {
     let mut scene = Scene::new("abc");
     // b was frozen as Primary, and has not noticed its successor yet.
-    let old = scene.of("b");
+    let old = scene.report("b");
     (old.role, old.epoch) = (Role::Primary, 2);
     old.primary = Some("b".into());
     scene.is(Health::Ok, 1, SURVIVES_ONE);
@@ -400,7 +400,7 @@ fn no_host_may_stop_while_a_copy_waits_for_its_place_on_the_witness() {
 fn a_reservation_bars_a_successor_until_it_is_released() {
     for (holder, left_ms, may_stop) in [("a", 2001, false), ("a", 2000, true), ("b", 2001, true)] {
         let mut scene = Scene::new("abw");
-        scene.of("b").limits.lease_ms = 1000;
+        scene.report("b").limits.lease_ms = 1000;
         scene.report("b").restart = Some(crate::admin::RestartStatus {
             node: holder.into(),
             left_ms,
@@ -416,7 +416,7 @@ fn a_reservation_bars_a_successor_until_it_is_released() {
 #[test]
 fn a_primary_that_holds_writes_still_serves() {
     let mut scene = Scene::new("abc");
-    scene.of("a").suspended = Suspended::User;
+    scene.report("a").suspended = Suspended::User;
     let text = "a serves, with writes held until replctl resume-io; the disk survives the loss of any one node; failover needs replctl promote or Pacemaker";
     scene.is(Health::Ok, 1, text);
 }
@@ -424,7 +424,7 @@ fn a_primary_that_holds_writes_still_serves() {
 #[test]
 fn of_two_primaries_the_one_that_excludes_the_other_is_named_first() {
     let mut scene = Scene::new("abc");
-    let forced = scene.of("b");
+    let forced = scene.report("b");
     (forced.role, forced.epoch, forced.primary) = (Role::Primary, 2, Some("b".into()));
     scene.peer("b", "a").membership = Some(Membership::Out);
     assert!(scene.verdict().summary.starts_with("b and a both serve"));

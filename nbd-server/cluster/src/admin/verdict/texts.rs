@@ -1,6 +1,6 @@
 //! Takes apart `health_reason` and `notice`, which the status has only as texts.
 
-use crate::admin::Report;
+use crate::admin::Status;
 
 /// The core sends this notice as text only.
 pub(super) const NO_PRIMARY: &str =
@@ -33,14 +33,14 @@ impl<'a> Notice<'a> {
     }
 }
 
-impl Report {
+impl Status {
     /// The health reason without the findings: the part that describes the replication.
     #[must_use]
     pub fn state_reason(&self) -> String {
         self.without_findings(&self.health_reason)
     }
 
-    /// Undoes [`Report::merge`] for the health reason or the notice.
+    /// Undoes [`Status::merge`] for the health reason or the notice.
     pub(super) fn without_findings(&self, merged: &str) -> String {
         let mut rest = format!("{merged}; ");
         for finding in &self.findings {
@@ -49,7 +49,7 @@ impl Report {
         rest.trim_end_matches("; ").to_owned()
     }
 
-    /// [`Report::state_reason`] without the remedy, which follows a semicolon.
+    /// [`Status::state_reason`] without the remedy, which follows a semicolon.
     pub(in crate::admin) fn state_headline(&self) -> String {
         let reason = self.state_reason();
         reason.split("; ").next().unwrap_or_default().to_owned()

@@ -7,7 +7,7 @@ use super::outage::is_new;
 use super::{Cause, Urgency};
 use crate::admin::facts::topics::{CONFIG_FILE, ConfigFile};
 use crate::admin::inventory::Step;
-use crate::admin::{Advice, Code, Report};
+use crate::admin::{Advice, Code, Status};
 
 /// The reason why nothing uses the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub enum Unused {
 
 impl Unused {
     pub(super) fn of(cluster: &ClusterView<'_>) -> Option<Self> {
-        let is_awaited = |report: &Report| {
+        let is_awaited = |report: &Status| {
             report.phase().is_some()
                 || report.has(Code::DrbdMove)
                 || report.has(Code::Unprotected)
@@ -58,7 +58,7 @@ impl Unused {
 /// Whether nothing has been promoted or written since the service returned to local directories.
 fn is_reverted(cluster: &ClusterView<'_>) -> bool {
     let epoch = cluster.reports().map(|report| report.epoch).max();
-    let is_unchanged = |report: &Report| {
+    let is_unchanged = |report: &Status| {
         let (then, seq) = report.fact(&CONFIG_FILE)?.reverted_at?;
         // A node that has stayed Primary adds one record when it is demoted. Only a majority would
         // know of a later promotion.
@@ -83,7 +83,7 @@ pub(super) fn missed_reverts(cluster: &ClusterView<'_>) -> Vec<Cause> {
                 None => is_reverted(cluster),
             }
     };
-    let cause = |report: &Report| {
+    let cause = |report: &Status| {
         let name = &*report.node;
         let text = format!("the service is back in local directories, and {name} has missed that");
         let step = Advice::replctl(
@@ -94,6 +94,6 @@ pub(super) fn missed_reverts(cluster: &ClusterView<'_>) -> Vec<Cause> {
         );
         Cause::new(Code::Unprotected, Some(name), Urgency::First, text).with([step])
     };
-    let is_left = |report: &&Report| report.fact(&CONFIG_FILE).is_some_and(has_missed);
+    let is_left = |report: &&Status| report.fact(&CONFIG_FILE).is_some_and(has_missed);
     cluster.reports().filter(is_left).map(cause).collect()
 }

@@ -160,8 +160,7 @@ mod tests {
                 node,
                 role,
                 ..status.clone()
-            }
-            .into(),
+            },
             service: service.clone(),
         };
         names.into_iter().zip(roles).map(answer).collect()
@@ -180,40 +179,32 @@ mod tests {
         check(healthy()).unwrap();
         type Change = fn(&mut [NodeAnswer]);
         let cases: [(Change, u8, &str); 9] = [
-            (|n| n[1].status.status.fenced = Some(true), 10, "unfence"),
-            (
-                |n| n[1].status.status.quorum = Some(false),
-                10,
-                "no majority",
-            ),
-            (|n| n[1].status.status.epoch = 0, 1, "replctl promote"),
-            (
-                |n| n[0].status.status.suspended = Suspended::User,
-                1,
-                "resume-io",
-            ),
+            (|n| n[1].status.fenced = Some(true), 10, "unfence"),
+            (|n| n[1].status.quorum = Some(false), 10, "no majority"),
+            (|n| n[1].status.epoch = 0, 1, "replctl promote"),
+            (|n| n[0].status.suspended = Suspended::User, 1, "resume-io"),
             (
                 |n| n[0].service = ServiceView::default(),
                 1,
                 "auto-failover is not running",
             ),
             (
-                |n| n[1].status.status.membership = Some(Membership::Dropped),
+                |n| n[1].status.membership = Some(Membership::Dropped),
                 17,
                 "not a full member",
             ),
             (
-                |n| n[1].status.status.volumes[0].disk_state = DiskState::Outdated,
+                |n| n[1].status.volumes[0].disk_state = DiskState::Outdated,
                 17,
                 "Outdated",
             ),
             (
-                |n| n[0].status.status.peers[0].replication = Replication::SyncSource,
+                |n| n[0].status.peers[0].replication = Replication::SyncSource,
                 17,
                 "is behind",
             ),
             (
-                |n| n[0].status.status.peers[0].connection = Connection::Connecting,
+                |n| n[0].status.peers[0].connection = Connection::Connecting,
                 1,
                 "not connected",
             ),
@@ -254,7 +245,7 @@ mod tests {
             (0, None, false),
         ] {
             let mut target = healthy().remove(1);
-            let status = &mut target.status.status;
+            let status = &mut target.status;
             repl_testing::add_volume(status, DiskState::Consistent);
             (status.epoch, status.quorum) = (epoch, quorum);
             let answers = Answers(vec![("pbx-b".to_owned(), Ok(target))]);
@@ -266,7 +257,7 @@ mod tests {
     fn the_primary_judges_the_disk_of_the_target_and_of_no_other_peer() {
         for (outdated, is_ok) in [(0, false), (1, true)] {
             let mut nodes = healthy();
-            nodes[0].status.status.peers[outdated].disk_state = DiskState::Outdated;
+            nodes[0].status.peers[outdated].disk_state = DiskState::Outdated;
             assert_eq!(check(nodes).is_ok(), is_ok);
         }
     }

@@ -139,7 +139,7 @@ pub fn run(config: &Config, here: &Node, args: &MoveArgs) -> Result<(), Failure>
 /// Whether an unfinished rewind keeps the service from starting.
 fn awaits_rewind(config: &Config, here: &Node) -> bool {
     // A node without a Primary may have missed the end of the rewind.
-    repl_cluster::admin::client::report_of(here).is_ok_and(|report| {
+    repl_cluster::admin::client::status_of(here).is_ok_and(|report| {
         report.primary.is_some() && report.rewinds().any(|l| config.service_may_use(&l.volume))
     })
 }
@@ -464,8 +464,7 @@ mod tests {
                         role,
                         epoch,
                         ..repl_testing::example_status()
-                    }
-                    .into(),
+                    },
                     service: service.clone(),
                 });
                 (

@@ -7,12 +7,12 @@ use repl_cluster::admin::feed::Look;
 use repl_cluster::admin::placement::Orders;
 use repl_cluster::admin::primary::primary_among;
 use repl_cluster::admin::service::{ServiceReport, ServiceRequest, ServiceView};
-use repl_cluster::admin::{AdminError, ExitCode, Judgement, Report, Silence};
+use repl_cluster::admin::{AdminError, ExitCode, Judgement, Silence, Status};
 use repl_cluster::config::{Config, Node, NodeRole};
 
 /// The answer of one node.
 pub(super) struct NodeAnswer {
-    pub(super) status: Report,
+    pub(super) status: Status,
     pub(super) service: ServiceView,
 }
 
@@ -89,7 +89,7 @@ impl Nodes<'_> {
     pub(super) fn look(&self, facts: Option<Look>) -> Answers {
         let nodes = self.config.nodes.iter();
         let nodes = nodes.filter(|node| node.role == NodeRole::Data);
-        let service = |client: &mut Client, _: &Report| show_service(client);
+        let service = |client: &mut Client, _: &Status| show_service(client);
         let replies = gather(self.config, self.here, nodes, facts, service).into_iter();
         Answers(Vec::from_iter(replies.map(|(node, reply)| {
             (node.name.clone(), answer_of(node, reply))

@@ -11,7 +11,7 @@ use repl_base::system::systemd;
 use repl_base::ui::when::Clock;
 use repl_cluster::admin::client::Client;
 use repl_cluster::admin::primary::primary_among;
-use repl_cluster::admin::{Connection, ExitCode, Membership, Report};
+use repl_cluster::admin::{Connection, ExitCode, Membership, Status};
 use repl_cluster::config::history::History;
 use repl_cluster::config::{Config, Node, NodeRole};
 use repl_cluster::host::shell::quoted;
@@ -99,7 +99,7 @@ impl<'a> Hosts<'a> {
         }
         let data = runs.nodes.iter().filter(|node| node.role == NodeRole::Data);
         let reports = reports_of(&runs, me, data);
-        let paths = |report: &Report| (report.node.clone(), report.paths.clone());
+        let paths = |report: &Status| (report.node.clone(), report.paths.clone());
         facts.paths = reports.iter().map(paths).collect();
         facts.primary = primary_among(&reports, |report| report).map(primary);
 
@@ -183,7 +183,7 @@ fn loaded(config: &Config, me: &Node) -> String {
         .unwrap_or_else(file)
 }
 
-fn primary(report: &Report) -> Primary {
+fn primary(report: &Status) -> Primary {
     let members = report.peers.iter().filter(|peer| {
         peer.connection == Connection::Connected && peer.membership == Some(Membership::Member)
     });

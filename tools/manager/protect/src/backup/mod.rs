@@ -26,7 +26,7 @@ use repl_base::system::programs;
 use repl_base::system::tree::cannot;
 use repl_base::ui::when::Clock;
 use repl_cluster::admin::backup::{BackupStatus, Results, Run};
-use repl_cluster::admin::client::{ClientError, report_of};
+use repl_cluster::admin::client::{ClientError, status_of};
 use repl_cluster::admin::inventory::Step;
 use repl_cluster::admin::{AdminError, ExitCode, Role};
 use repl_cluster::config::backup::Method;
@@ -163,7 +163,7 @@ fn work(config: &Config, node: &Node, args: &BackupArgs) -> Result<(), Failure> 
         Some(Method::Command { .. }) if args.repair => return Err(needs_restic("--repair")),
         _ => {}
     }
-    let report = match report_of(node) {
+    let report = match status_of(node) {
         Err(error @ ClientError::Absent { .. }) if args.if_due => {
             return args.decline(ExitCode::Failed, error.to_string());
         }
@@ -295,7 +295,7 @@ fn run_recorded(
 /// Waits briefly until `repld` has read the result, so that the next `status` shows it.
 fn await_status(node: &Node, is_shown: impl Fn(BackupStatus) -> bool) {
     programs::wait_until(STATUS_TIMEOUT, || {
-        let status = report_of(node).ok().and_then(|report| report.backup);
+        let status = status_of(node).ok().and_then(|report| report.backup);
         status.is_none_or(&is_shown)
     });
 }

@@ -13,7 +13,7 @@ use repl_base::system::systemd;
 use repl_base::system::tree::{cannot, rewrite};
 pub(super) use repl_base::ui::output::say;
 use repl_cluster::admin::Role;
-use repl_cluster::admin::client::{Client, report_of, status_of};
+use repl_cluster::admin::client::{Client, status_of};
 use repl_cluster::admin::inventory::{Step, awaits_protect};
 use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::admin::service::ServiceReport;
@@ -101,14 +101,14 @@ impl<'a> Job<'a> {
         self.record.asides.clear();
         self.record.formatting = None;
         self.record.uncopied = Uncopied::default();
-        let epoch = || Some(report_of(self.node).ok()?.epoch);
+        let epoch = || Some(status_of(self.node).ok()?.epoch);
         self.record.protected_in_epoch = self.record.protected_in_epoch.or_else(epoch);
         self.reach(Step::Protected)?;
         let task = repl_operate::rollout::task_path(self.config, self.node);
         durable::remove(&task).map_err(cannot("remove", &task))?;
         // Otherwise the next `status` could still say that this command is running.
         wait_until(NOTICE_WAIT, || {
-            report_of(self.node).is_ok_and(|report| !awaits_protect(&report, &self.node.name))
+            status_of(self.node).is_ok_and(|report| !awaits_protect(&report, &self.node.name))
         });
         Ok(())
     }

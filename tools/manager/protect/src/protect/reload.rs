@@ -4,7 +4,7 @@
 use repl_base::Failure;
 use repl_base::system::paths::real;
 use repl_base::ui::when::Clock;
-use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::client::status_of;
 use repl_cluster::config::Config;
 use repl_cluster::node::protection::read_parts;
 use repl_operate::unapplied::Pending;
@@ -57,7 +57,7 @@ pub(super) fn survey(job: &Job<'_>, edit: Edit) -> Result<Survey, Failure> {
 fn loses_points(job: &Job<'_>, wanted: &Config) -> bool {
     let lost = || {
         let (_, node) = wanted.node(&job.node.name).ok()?;
-        let undo = report_of(job.node).ok()?.undo?;
+        let undo = status_of(job.node).ok()?.undo?;
         undo.lost_by(wanted.undo_file(node).as_ref(), Clock::system().now())
     };
     lost().is_some()

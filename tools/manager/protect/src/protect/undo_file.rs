@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::str::FromStr;
 
 use repl_base::Failure;
-use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::client::status_of;
 use repl_cluster::admin::inventory::Step;
 use repl_cluster::config::limits::UNDO_BYTES_MIN;
 use repl_cluster::config::size;
@@ -39,7 +39,7 @@ pub(super) fn choose(
     wanted: Option<UndoSize>,
     model: Option<&Host<'_>>,
 ) -> Result<Option<String>, Failure> {
-    let (report, me) = (report_of(job.node)?, &job.node.name);
+    let (report, me) = (status_of(job.node)?, &job.node.name);
     let text = read_parts(job.config).map_err(Failure::Failed)?.rest;
     if is_decided(&text, me) {
         return Ok(wanted.map(|_| "--undo-size has no effect: set the size in the config.".into()));

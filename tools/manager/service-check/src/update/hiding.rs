@@ -2,7 +2,7 @@
 
 use repl_base::system::systemd::{self, Property};
 use repl_base::ui::help::MANUAL_DIR;
-use repl_cluster::admin::Report;
+use repl_cluster::admin::Status;
 use repl_cluster::admin::problem::Problem;
 use repl_cluster::config::Config;
 use repl_cluster::host::shell::quoted;
@@ -22,7 +22,7 @@ struct Facts {
     is_watching: bool,
 }
 
-pub(super) fn step(config: &Config, report: Option<&Report>, survey: &Survey) -> Option<Problem> {
+pub(super) fn step(config: &Config, report: Option<&Status>, survey: &Survey) -> Option<Problem> {
     let named = || survey.stores.iter().filter(|store| store.can_be_hidden());
     let has_wrong_rule = survey.has_stale_rule || survey.has_unsafe_rule;
     let unit = hiding::unit(config).filter(|_| named().next().is_some() || has_wrong_rule)?;

@@ -6,7 +6,7 @@ use repl_base::nodes::queries::{Reply, is_data_node};
 use repl_base::system::systemd::{self, Property};
 use repl_base::system::{descriptors, processes};
 use repl_cluster::admin::client::{Client, as_it_runs};
-use repl_cluster::admin::{Code, Connection, DiskState, PeerStatus, Report, Role};
+use repl_cluster::admin::{Code, Connection, DiskState, PeerStatus, Role, Status};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::shell::quoted;
 use repl_cluster::tls::identity::replctl;
@@ -19,7 +19,7 @@ use super::restarts::{Facts, Manager, Peer, Program, Version};
 /// The kernel adds this to the name of an open file that has been replaced.
 const REPLACED: &str = " (deleted)";
 
-pub(super) fn observe(config: &Config, node: &Node, report: &Report, replies: &[Reply]) -> Facts {
+pub(super) fn observe(config: &Config, node: &Node, report: &Status, replies: &[Reply]) -> Facts {
     let socket = as_it_runs(node).nbd_socket();
     let (devices, repld) = (attach::devices(&socket), repld_pid(node));
     let in_place = failover::Running::find(node).map(|found| found.pid());
@@ -49,7 +49,7 @@ pub(super) fn observe(config: &Config, node: &Node, report: &Report, replies: &[
     };
     // Another node may be connected to a peer that this one does not reach.
     let reports = replies.iter().flatten().chain([report]);
-    let refused = reports.flat_map(|report| refused_peers(report));
+    let refused = reports.flat_map(refused_peers);
     Facts {
         replctl: replctl(config),
         instance: instance(config).unwrap_or_else(|| config.resource.clone()),

@@ -6,8 +6,8 @@ use repl_base::Failure;
 use repl_base::nodes::queries::{ask_each, other_hosts, remote_report};
 use repl_base::system::watched::Stop;
 use repl_cluster::admin::backup::{BackupStatus, Storage};
-use repl_cluster::admin::client::report_of;
-use repl_cluster::admin::{Connection, Report, Role};
+use repl_cluster::admin::client::status_of;
+use repl_cluster::admin::{Connection, Role, Status};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::mount_table;
 use repl_volume::attach;
@@ -50,7 +50,7 @@ pub fn inspect(
 pub fn peer_statuses<'a>(
     config: &Config,
     node: &Node,
-    report: &'a Report,
+    report: &'a Status,
 ) -> Vec<(&'a str, BackupStatus)> {
     let query = |name: &'a str| {
         let report = remote_report(config, node, config.node(name).ok()?.1)?;
@@ -64,7 +64,7 @@ pub fn peer_statuses<'a>(
 
 /// Compares this host's repository with the peers'. Returns the outcome, or the fault and its remedy.
 pub fn compare(config: &Config, node: &Node, own: &Storage) -> Result<String, String> {
-    let report = report_of(node).ok();
+    let report = status_of(node).ok();
     let statuses = Vec::from_iter(report.iter().flat_map(|r| peer_statuses(config, node, r)));
     let peers = statuses.iter().filter_map(|(name, status)| {
         Some((

@@ -7,9 +7,7 @@ use repl_cluster::admin::client::Client;
 use repl_cluster::admin::feed::{self, Look};
 use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::admin::service::{ServiceRequest, ServiceView};
-use repl_cluster::admin::{
-    Connection, DiskState, Judgement, Report, Role, Silence, SilenceKind, Status,
-};
+use repl_cluster::admin::{Connection, DiskState, Judgement, Role, Silence, SilenceKind, Status};
 use repl_cluster::config::{Config, Node, NodeRole};
 use repl_cluster::startup;
 
@@ -42,7 +40,7 @@ pub fn is_data_node(config: &Config, name: &str) -> bool {
 }
 
 /// A node's report with the result of the caller's further requests, or the reason for its silence.
-pub type ReplyWith<T> = Result<(Report, T), Silence>;
+pub type ReplyWith<T> = Result<(Status, T), Silence>;
 
 /// The connection to one node, which stays open between queries.
 #[derive(Debug, Default)]
@@ -54,7 +52,7 @@ impl NodeLink {
         &mut self,
         connect: impl Fn() -> Result<Client, Silence>,
         facts: Option<Look>,
-        more: impl Fn(&mut Client, &Report) -> Result<T, Silence>,
+        more: impl Fn(&mut Client, &Status) -> Result<T, Silence>,
     ) -> ReplyWith<T> {
         let open = self.0.take();
         let mut ask_on = |mut client| {
@@ -87,7 +85,7 @@ pub fn gather<'a, T: Send>(
     me: &Node,
     nodes: impl IntoIterator<Item = &'a Node>,
     facts: Option<Look>,
-    more: impl Fn(&mut Client, &Report) -> Result<T, Silence> + Sync,
+    more: impl Fn(&mut Client, &Status) -> Result<T, Silence> + Sync,
 ) -> Vec<(&'a Node, ReplyWith<T>)> {
     ask_each(nodes, |to| {
         let connect = || connect(config, me, to);
@@ -112,14 +110,14 @@ pub fn reports_of<'a>(
     config: &Config,
     me: &Node,
     nodes: impl IntoIterator<Item = &'a Node>,
-) -> Vec<Report> {
+) -> Vec<Status> {
     let replies = gather(config, me, nodes, None, |_, _| Ok(())).into_iter();
     Vec::from_iter(replies.filter_map(|(_, reply)| Some(reply.ok()?.0)))
 }
 
 /// Whether all nodes answer, and all are new and empty, so that any data node may be promoted.
 pub fn is_new_cluster(config: &Config, me: &Node) -> bool {
-    let is_new = |report: &Report| {
+    let is_new = |report: &Status| {
         let awaits = report
             .diagnosis
             .as_ref()
@@ -140,7 +138,7 @@ pub fn is_new_cluster(config: &Config, me: &Node) -> bool {
 }
 
 /// Returns the report of the node `to`, if it answers at its replication address.
-pub fn remote_report(config: &Config, me: &Node, to: &Node) -> Option<Report> {
+pub fn remote_report(config: &Config, me: &Node, to: &Node) -> Option<Status> {
     feed::status(&mut Client::query_remote(config, me, to).ok()?).ok()
 }
 
@@ -161,7 +159,7 @@ pub fn show_service(client: &mut Client) -> Result<ServiceView, Silence> {
 }
 
 /// Returns the report of the client's node, if it answers within `limit`.
-pub fn report_within(client: &mut Client, limit: Duration) -> Option<Report> {
+pub fn report_within(client: &mut Client, limit: Duration) -> Option<Status> {
     client.submit(&Request::Status).ok()?;
     feed::report_in(client.receive(Some(limit)).ok()?).ok()
 }

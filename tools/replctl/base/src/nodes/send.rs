@@ -2,7 +2,7 @@
 
 pub mod delay;
 
-use repl_cluster::admin::Report;
+use repl_cluster::admin::Status;
 use repl_cluster::admin::client::Client;
 use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::config::Node;
@@ -48,7 +48,7 @@ fn print_notice(response: Response) -> Result<(), Failure> {
 }
 
 /// Returns the report in the response to `status` or `watch`.
-pub fn report_in(response: Response) -> Result<Report, Failure> {
+pub fn report_in(response: Response) -> Result<Status, Failure> {
     match response {
         Response::Status(report) => Ok(*report),
         other => Err(Failure::of(other)),

@@ -3,8 +3,8 @@
 //! Only tables are wrapped. Any other line may have a command, which must stay in one piece.
 
 use repl_cluster::admin::{
-    Cause, Connection, DiskState, Health, IntegrityStatus, Judgement, Membership, PeerStatus,
-    Report, Role, VerifyRun, VerifyStatus, WriteLeaseStatus, WriterStatus,
+    Cause, Connection, DiskState, Health, IntegrityStatus, Judgement, Membership, PeerStatus, Role,
+    Status, VerifyRun, VerifyStatus, WriteLeaseStatus, WriterStatus,
 };
 use repl_cluster::config::size;
 
@@ -145,7 +145,7 @@ fn role(role: Role) -> Cell {
 }
 
 /// Formats one node's status as a summary with tables of volumes and peers.
-pub fn table(status: &Report, causes: &[Cause], colour: bool) -> String {
+pub fn table(status: &Status, causes: &[Cause], colour: bool) -> String {
     let mut out = format!(
         "{} on {}: {}, {}\n",
         status.resource,
@@ -269,7 +269,7 @@ pub fn table(status: &Report, causes: &[Cause], colour: bool) -> String {
     out
 }
 
-fn process_faults(status: &Report) -> impl Iterator<Item = String> {
+fn process_faults(status: &Status) -> impl Iterator<Item = String> {
     let unlocked = (status.memory_locked == Some(false)).then(|| "MEMORY NOT LOCKED".to_owned());
     let stall = status.last_progress_ms.filter(|ms| *ms >= 1000);
     unlocked
@@ -290,7 +290,7 @@ fn write_lease(lease: &WriteLeaseStatus) -> String {
 }
 
 /// Names each writer that keeps another client read-only.
-fn contested_writers<'a>(reports: impl Iterator<Item = &'a Report>) -> String {
+fn contested_writers<'a>(reports: impl Iterator<Item = &'a Status>) -> String {
     let writers = reports.flat_map(|report| &report.writers);
     let contested = writers.filter(|writer| writer.read_only_client.is_some());
     contested.map(writer).collect()

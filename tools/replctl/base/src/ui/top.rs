@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use repl_cluster::admin::activity::{Counters, Tally, per_second};
 use repl_cluster::admin::primary::primary_among;
-use repl_cluster::admin::{Code, Report, Suspended};
+use repl_cluster::admin::{Code, Status, Suspended};
 use repl_cluster::config::{Config, NodeRole};
 use serde::Serialize;
 
 /// A node's latest report and its counters for the interval, or the reason why they are missing.
-pub type Measured<'a> = Result<(&'a Report, Counters), String>;
+pub type Measured<'a> = Result<(&'a Status, Counters), String>;
 
 /// The I/O of the cluster in one interval.
 #[derive(Debug, Serialize)]
@@ -128,11 +128,11 @@ impl Top {
 
 fn wait(
     config: &Config,
-    primary: &Report,
+    primary: &Status,
     interval: &Counters,
     measured: &[Measured<'_>],
 ) -> Option<Wait> {
-    let is_full = |report: &Report| report.codes(config).contains(&Code::JournalFull);
+    let is_full = |report: &Status| report.codes(config).contains(&Code::JournalFull);
     let at_primary = |part| {
         Some(Wait {
             part,
@@ -168,7 +168,7 @@ fn wait(
 }
 
 /// Whether a peer's journal explains the `latency` of its acknowledgements.
-fn is_disk_bound(report: &Report, interval: &Counters, latency: Duration) -> bool {
+fn is_disk_bound(report: &Status, interval: &Counters, latency: Duration) -> bool {
     let is_busy = interval.journal.nanos / 1_000_000 >= interval.time_ms * 3 / 4;
     let is_stuck = interval.journal.count == 0 && report.seq.admitted > report.seq.durable;
     is_busy || is_stuck || interval.disk_latency() >= latency / 2

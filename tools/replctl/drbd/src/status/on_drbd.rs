@@ -1,7 +1,7 @@
 //! The state and the next steps on a host whose disks DRBD has. Each step names its host.
 
 use repl_base::nodes::queries::reports_of;
-use repl_cluster::admin::{Advice, Code, Finding, Membership, Report, Role, Severity};
+use repl_cluster::admin::{Advice, Code, Finding, Membership, Role, Severity, Status};
 use repl_cluster::config::{Config, Node, NodeRole};
 use repl_cluster::host::shell::quoted;
 use repl_cluster::node::migration::{Progress, Step, copies};
@@ -51,7 +51,7 @@ impl<'a> Facts<'a> {
             Resource::read(name).ok(),
             Record::load(node, name).unwrap_or_default(),
         );
-        let of_move = |report: &Report| {
+        let of_move = |report: &Status| {
             report
                 .findings
                 .iter()

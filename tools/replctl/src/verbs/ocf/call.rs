@@ -9,7 +9,7 @@ use repl_base::Failure;
 use repl_cluster::admin::client::{Client, ClientError};
 use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::admin::quorums::plain_quorum_of;
-use repl_cluster::admin::{ExitCode, Report, Role};
+use repl_cluster::admin::{ExitCode, Role, Status};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::restart::{self, Restart};
 use repl_pacemaker::partner::{self, Pair};
@@ -105,7 +105,7 @@ impl Call {
     }
 
     /// Returns the status, but none that shows a step of a restart.
-    fn status(&self) -> Result<Box<Report>, Silent> {
+    fn status(&self) -> Result<Box<Status>, Silent> {
         let no_restart = || restart::current(self.run_dir()).map_or(Ok(()), Err);
         let look = || {
             no_restart().map_err(Silent::Restarts)?;
@@ -124,7 +124,7 @@ impl Call {
     }
 
     /// Like [`Self::status`], but first waits for a restart to end, as long as the action may.
-    fn status_after_restart(&self) -> Result<Box<Report>, Silent> {
+    fn status_after_restart(&self) -> Result<Box<Status>, Silent> {
         loop {
             match self.status() {
                 Err(Silent::Restarts(_)) if self.left() > PAUSE => sleep(PAUSE),
@@ -133,7 +133,7 @@ impl Call {
         }
     }
 
-    fn any_status(&self) -> Result<Box<Report>, Silent> {
+    fn any_status(&self) -> Result<Box<Status>, Silent> {
         match self.ask(&Request::Status, self.look) {
             Ok(Response::Status(report)) => Ok(report),
             Err(ClientError::Absent { .. } | ClientError::Closed) => Err(Silent::Dead),
@@ -201,7 +201,7 @@ impl Call {
     }
 
     /// Applies the rules for two voters to the result of a monitor.
-    fn with_partner(&self, mut outcome: Outcome, report: &Report) -> Outcome {
+    fn with_partner(&self, mut outcome: Outcome, report: &Status) -> Outcome {
         // The agent has a Primary with this score fenced, and then neither of two could serve.
         if outcome.score == Score::SERVES_NOBODY && plain_quorum_of(report).votes().all <= 2 {
             outcome.score = Score::Keep;

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use repl_base::Failure;
 use repl_base::nodes::queries::{ask_all, judge, service_view};
 use repl_base::system::programs::poll;
-use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::client::status_of;
 use repl_cluster::admin::service::{Phase, ServiceView};
-use repl_cluster::admin::{ExitCode, Report, Role, Status, Stopping};
+use repl_cluster::admin::{ExitCode, Role, Status, Stopping};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::node::{pacemaker, running};
 use repl_failover as failover;
@@ -33,7 +33,7 @@ pub(super) fn check_versions(status: &Status) -> Result<(), Failure> {
     }
 }
 
-pub(super) fn run(config: &Config, node: &Node, status: &Report) -> Result<(), Failure> {
+pub(super) fn run(config: &Config, node: &Node, status: &Status) -> Result<(), Failure> {
     let running = running::find(&config.file, &node.name).map(|daemon| daemon.config);
     peers::check((config, running.as_ref()), node, status)?;
     if service_view(node)
@@ -53,7 +53,7 @@ pub(super) fn run(config: &Config, node: &Node, status: &Report) -> Result<(), F
 }
 
 /// Refuses if the Primary needs this node.
-fn check_majority(config: &Config, node: &Node, status: &Report) -> Result<(), Failure> {
+fn check_majority(config: &Config, node: &Node, status: &Status) -> Result<(), Failure> {
     let Some(primary) = &status.primary else {
         return Ok(());
     };
@@ -109,7 +109,7 @@ fn check_devices(node: &Node) -> Result<(), Failure> {
 fn check_owners(file: &Config, running: Option<&Config>, node: &Node) -> Result<(), Failure> {
     let listens = running.and_then(|config| config.node(&node.name).ok());
     let listens = listens.map_or(node.nbd_listen, |(_, running)| running.nbd_listen);
-    let (report, path) = (report_of(node)?, file.file.display());
+    let (report, path) = (status_of(node)?, file.file.display());
     for lease in report
         .write_leases
         .iter()
@@ -208,7 +208,7 @@ mod tests {
         let site = repl_testing::Site::new("abw");
         let repld = site.mock_repld();
         repld.change(|report| {
-            let peer = &mut report.status.peers[1];
+            let peer = &mut report.peers[1];
             (peer.name, peer.role) = ("pbx-w".into(), Role::Witness);
             (peer.connection, peer.feature_level) = (Connection::Connected, Some(7));
         });
@@ -223,8 +223,8 @@ mod tests {
             repl_testing::assert_contains(&refusal.line(), &words);
             assert_eq!(repld.take_commands(), []);
         }
-        repld.change(|report| report.status.peers[1].feature_level = Some(8));
-        check_versions(&report_of(site.node()).unwrap()).unwrap();
+        repld.change(|report| report.peers[1].feature_level = Some(8));
+        check_versions(&status_of(site.node()).unwrap()).unwrap();
     }
 
     #[test]

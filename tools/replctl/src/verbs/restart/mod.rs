@@ -13,7 +13,7 @@ use clap::{Args, ValueEnum};
 use repl_base::Failure;
 use repl_base::nodes::queries::has_current_disks;
 use repl_base::ui::bar::Waiting;
-use repl_cluster::admin::client::{as_it_runs, report_of, status_of};
+use repl_cluster::admin::client::{as_it_runs, status_of};
 use repl_cluster::admin::{AdminError, ExitCode, Membership, Role, Status};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::restart::{self, Options, RestartError};
@@ -52,7 +52,7 @@ enum Program {
 pub(crate) fn run(config: &Config, node: &Node, args: &RestartArgs) -> Result<(), Failure> {
     let node = &as_it_runs(node);
     let wanted = |program| args.only.is_none_or(|only| only == program);
-    let before = wanted(Program::Repld).then(|| report_of(node));
+    let before = wanted(Program::Repld).then(|| status_of(node));
     let before = before.transpose()?;
     if let Some(status) = &before {
         checks::check_versions(status)?;

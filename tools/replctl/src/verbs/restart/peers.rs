@@ -4,7 +4,7 @@
 use repl_base::Failure;
 use repl_base::nodes::queries::ask_each;
 use repl_cluster::admin::quorums::plain_quorum_of;
-use repl_cluster::admin::{Connection, ExitCode, Membership, PeerStatus, Report, remote};
+use repl_cluster::admin::{Connection, ExitCode, Membership, PeerStatus, Status, remote};
 use repl_cluster::config::{Config, Node};
 
 use super::refusal;
@@ -14,7 +14,7 @@ use super::refusal;
 pub(super) fn check(
     (file, running): (&Config, Option<&Config>),
     node: &Node,
-    status: &Report,
+    status: &Status,
 ) -> Result<(), Failure> {
     let is_needed = |peer: &&PeerStatus| {
         peer.connection == Connection::Connected && peer.membership != Some(Membership::Out)
@@ -50,7 +50,7 @@ pub(super) fn check(
 
 /// Whether the voters that are connected according to `status` suffice without `absent`. Before the
 /// first promotion there is no lease to lose.
-pub(super) fn keeps_majority(status: &Report, absent: &[&str]) -> bool {
+pub(super) fn keeps_majority(status: &Status, absent: &[&str]) -> bool {
     status.membership.is_none()
         || !plain_quorum_of(status).needs_votes_of(|name| absent.contains(&name))
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use repl_base::Failure;
-use repl_cluster::admin::{AdminError, ExitCode, Report};
+use repl_cluster::admin::{AdminError, ExitCode, Status};
 use repl_cluster::node::pacemaker;
 
 use super::plan::{Part, Plan};
@@ -13,7 +13,7 @@ use super::site::Site;
 const DETACH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns whether the service has to be stopped first. Fails if the operator has to stop a client.
-pub(super) fn needs_stop(site: &Site<'_>, report: &Report, plan: &Plan) -> Result<bool, Failure> {
+pub(super) fn needs_stop(site: &Site<'_>, report: &Status, plan: &Plan) -> Result<bool, Failure> {
     let is_wanted = report
         .service
         .as_ref()
@@ -34,7 +34,7 @@ pub(super) fn needs_stop(site: &Site<'_>, report: &Report, plan: &Plan) -> Resul
 }
 
 pub(super) fn require_detached(site: &Site<'_>, parts: &[&Part]) -> Result<(), Failure> {
-    let attached = |report: &Report| {
+    let attached = |report: &Status| {
         let is_open = |name: &str| parts.iter().any(|p| p.name == name && p.former.is_none());
         let mut volumes = report.volumes.iter().filter(|v| v.nbd_clients > Some(0));
         volumes.find(|v| is_open(&v.name)).map(|v| v.name.clone())

@@ -19,8 +19,8 @@ use repl_base::system::signals;
 use repl_base::ui::help::seconds;
 use repl_base::ui::output::print;
 use repl_base::ui::when::{Clock, When};
-use repl_cluster::admin::Report;
-use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::Status;
+use repl_cluster::admin::client::status_of;
 use repl_cluster::config::{Config, Node};
 use repl_operate::relocate::orders::{self, StopStart};
 use repl_volume::undo::{mark, select};
@@ -81,7 +81,7 @@ pub(crate) fn run(
 ) -> Result<(), Failure> {
     let clock = Clock::system();
     // Only this node's own `repld` may judge the claims of its file.
-    report_of(node)?;
+    status_of(node)?;
     let timeout = Duration::from_secs(args.timeout);
     let site = &Site::enter(config, node, timeout, args.zero_lost)?;
     if let Some(version) = args.rescue {
@@ -163,7 +163,7 @@ fn holds_all_locks(site: &Site<'_>, header: &Header) -> Result<bool, Failure> {
         .iter()
         .filter(|v| !site.has_ended(&v.lease))
         .count();
-    Ok(live > 0 && live == report_of(site.node)?.rewinds().count())
+    Ok(live > 0 && live == status_of(site.node)?.rewinds().count())
 }
 
 fn is_intact(site: &Site<'_>) -> bool {
@@ -173,7 +173,7 @@ fn is_intact(site: &Site<'_>) -> bool {
 
 fn carry_out(
     site: &Site<'_>,
-    report: &Report,
+    report: &Status,
     plan: &Plan,
     stops_service: bool,
     owes_start: bool,
@@ -235,7 +235,7 @@ fn resume_service(site: &Site<'_>, starts: bool) -> Result<(), Failure> {
         eprintln!("replctl: {}", order(site, StopStart::Start)?);
         return rescue::disarm(site);
     }
-    if report_of(site.node).is_ok_and(|r| r.service.is_some_and(|service| service.stopped)) {
+    if status_of(site.node).is_ok_and(|r| r.service.is_some_and(|service| service.stopped)) {
         eprintln!("replctl: the service is stopped until you run replctl service start");
     }
     Ok(())

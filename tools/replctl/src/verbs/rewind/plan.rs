@@ -2,7 +2,7 @@
 
 use repl_base::Failure;
 use repl_base::ui::when::{Chosen, Clock, NoPoint, When};
-use repl_cluster::admin::{Report, VolumeStatus};
+use repl_cluster::admin::{Status, VolumeStatus};
 use repl_cluster::node::rewind::state::Goal;
 use repl_cluster::node::rewind::trail::{self, Progress};
 use repl_cluster::startup::superblock;
@@ -56,7 +56,7 @@ impl Plan {
 
 pub(super) struct Planner<'a> {
     site: &'a Site<'a>,
-    report: &'a Report,
+    report: &'a Status,
     volumes: Volumes,
     /// The points of the node, or why it has none.
     catalogue: Result<Catalogue, Failure>,
@@ -66,7 +66,7 @@ pub(super) struct Planner<'a> {
 impl<'a> Planner<'a> {
     pub(super) fn new(
         site: &'a Site<'a>,
-        report: &'a Report,
+        report: &'a Status,
         clock: Clock,
     ) -> Result<Self, Failure> {
         let catalogue = site.points().map(|(_, catalogue)| catalogue);

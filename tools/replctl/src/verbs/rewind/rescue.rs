@@ -3,7 +3,7 @@
 use repl_base::Failure;
 use repl_base::procedure::{Process, Rescue, Runtime};
 use repl_base::ui::when::Clock;
-use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::client::status_of;
 use repl_cluster::admin::placement::{Orders, Switch};
 use repl_operate::relocate::orders;
 
@@ -44,7 +44,7 @@ pub(super) fn run(site: &Site<'_>, version: u64) -> Result<(), Failure> {
             version,
             is_on: true,
         },
-        report_of(site.node)?,
+        status_of(site.node)?,
     );
     // A node without a Primary may have missed the start or the end of the rewind.
     let is_locked = report

@@ -9,10 +9,10 @@ use repl_base::Failure;
 use repl_base::nodes::send::send;
 use repl_base::procedure::Lock;
 use repl_base::system::programs::poll;
-use repl_cluster::admin::client::{Client, report_of};
+use repl_cluster::admin::client::{Client, status_of};
 use repl_cluster::admin::lease::Lease;
 use repl_cluster::admin::protocol::{Request, Response};
-use repl_cluster::admin::{AdminError, ExitCode, Report};
+use repl_cluster::admin::{AdminError, ExitCode, Status};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::nbd_client::claim::{self, OpenError};
 use repl_cluster::node::points::Files;
@@ -86,7 +86,7 @@ impl<'a> Site<'a> {
     pub(super) fn unlock(&self, lease: &Lease) -> Result<(), Failure> {
         let (export, timeout_ms) = (lease.export.clone(), self.timeout.as_secs() * 1000);
         send(self.node, &Request::EndRewind { export, timeout_ms })?;
-        let is_gone = |r: &Report| r.write_leases.iter().all(|l| l.number != lease.number);
+        let is_gone = |r: &Status| r.write_leases.iter().all(|l| l.number != lease.number);
         self.await_report(self.timeout, is_gone).map(drop)
     }
 
@@ -103,9 +103,9 @@ impl<'a> Site<'a> {
     pub(super) fn await_report(
         &self,
         limit: Duration,
-        condition: impl Fn(&Report) -> bool,
-    ) -> Result<Report, Failure> {
-        let is_final = |report: &Result<Report, _>| report.as_ref().map_or(true, &condition);
-        Ok(poll(limit, POLL, || report_of(self.node), is_final)?)
+        condition: impl Fn(&Status) -> bool,
+    ) -> Result<Status, Failure> {
+        let is_final = |report: &Result<Status, _>| report.as_ref().map_or(true, &condition);
+        Ok(poll(limit, POLL, || status_of(self.node), is_final)?)
     }
 }

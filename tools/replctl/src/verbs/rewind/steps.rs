@@ -7,8 +7,8 @@
 //! 4. Set the closing mark, rename the file, unlock the volumes, and delete the file.
 
 use repl_base::Failure;
-use repl_cluster::admin::client::report_of;
-use repl_cluster::admin::{AdminError, Report};
+use repl_cluster::admin::client::status_of;
+use repl_cluster::admin::{AdminError, Status};
 use repl_cluster::host::durable;
 use repl_cluster::node::rewind::state::{Goal, Phase, RewindState, RewindVolume};
 use repl_volume::undo::mark;
@@ -26,12 +26,12 @@ use super::{apply, clients};
 /// volumes that were half rewound before stay locked, unless the node can no longer commit.
 pub(super) fn prepare(
     site: &Site<'_>,
-    seen: &Report,
+    seen: &Status,
     plan: &Plan,
     starts_service: bool,
 ) -> Result<Header, Failure> {
     clients::require_detached(site, &Vec::from_iter(&plan.parts))?;
-    let numbers = |report: &Report| Vec::from_iter(report.rewinds().map(|lease| lease.number));
+    let numbers = |report: &Status| Vec::from_iter(report.rewinds().map(|lease| lease.number));
     if numbers(&mark::ready_primary(site.node)?) != numbers(seen) {
         bail!("another rewind has run meanwhile");
     }
@@ -176,7 +176,7 @@ fn unlock(site: &Site<'_>, header: &Header) -> Result<(), Failure> {
 
 /// Whether this node is certain that no volume is locked.
 pub(super) fn is_unlocked(site: &Site<'_>) -> bool {
-    report_of(site.node).is_ok_and(|r| r.quorum == Some(true) && r.rewinds().next().is_none())
+    status_of(site.node).is_ok_and(|r| r.quorum == Some(true) && r.rewinds().next().is_none())
 }
 
 /// Adds the state of the volumes to the message of a failure.

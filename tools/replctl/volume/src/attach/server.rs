@@ -61,7 +61,7 @@ pub(super) fn admin_socket(socket: &Path) -> PathBuf {
 /// Returns the status of the `repld` that has this NBD socket, or `None` if it does not answer.
 fn status(socket: &Path) -> Option<admin::Status> {
     let mut client = admin::client::Client::connect(&admin_socket(socket)).ok()?;
-    Some(report_within(&mut client, TIMEOUT)?.status)
+    report_within(&mut client, TIMEOUT)
 }
 
 /// Returns whether the `repld` that has this NBD socket answers as Primary.

@@ -435,7 +435,7 @@ mod tests {
             state.set(mark).unwrap();
             assert_eq!(
                 marks.map(|mark| state.has(mark)),
-                [0, 1, 2, 3].map(|n| n == index)
+                [0, 1, 2].map(|n| n == index)
             );
             assert_eq!(state.is_held(), index == 0);
             state.clear(mark);

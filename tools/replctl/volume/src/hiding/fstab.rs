@@ -7,7 +7,7 @@ use repl_base::nodes::on_disk;
 use repl_base::system::mounts;
 use repl_base::system::paths::{real, settings_text};
 use repl_cluster::admin::problem::Problem;
-use repl_cluster::admin::{Code, Report, Role, Suspended};
+use repl_cluster::admin::{Code, Role, Status, Suspended};
 use repl_cluster::config::{Config, Node, Volume};
 
 use super::boot::{Entry, FSTAB, parse_fstab};
@@ -52,7 +52,7 @@ impl Names {
 pub fn problems(
     config: &Config,
     node: &Node,
-    report: Option<&Report>,
+    report: Option<&Status>,
     survey: &Survey,
 ) -> Result<Vec<Problem>, Failure> {
     let entries = parse_fstab(&text_of(FSTAB.as_ref())?);
@@ -83,7 +83,7 @@ fn doubt(entries: &[Entry], names: &Names) -> Option<Problem> {
 fn observe(
     config: &Config,
     node: &Node,
-    report: Option<&Report>,
+    report: Option<&Status>,
     survey: &Survey,
 ) -> Result<Vec<Names>, Failure> {
     let serves =

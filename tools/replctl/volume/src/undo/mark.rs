@@ -9,9 +9,9 @@ use repl_base::system::{step, tree};
 use repl_base::ui::help::seconds;
 use repl_base::ui::output::print;
 use repl_base::ui::when::{Clock, When};
-use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::client::status_of;
 use repl_cluster::admin::protocol::Request;
-use repl_cluster::admin::{AdminError, ExitCode, Report, Role, Suspended};
+use repl_cluster::admin::{AdminError, ExitCode, Role, Status, Suspended};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::shell::quoted;
 use repl_cluster::node::attached::space::mount_points;
@@ -92,11 +92,11 @@ pub fn set(
     sync_volumes(node, timeout)?;
     let point = make_point(config, node, name, timeout)?;
     // A rewind may have begun during the sync.
-    refuse_half_rewound(&report_of(node)?).map(|()| point)
+    refuse_half_rewound(&status_of(node)?).map(|()| point)
 }
 
 /// A half rewound volume is no state to return to, and must not replace a good backup.
-fn refuse_half_rewound(report: &Report) -> Result<(), Failure> {
+fn refuse_half_rewound(report: &Status) -> Result<(), Failure> {
     report.rewinds().next().map_or(Ok(()), |lease| {
         Err(failed!(
             "{} is in the middle of a rewind: replctl status shows how to finish or abandon that",
@@ -115,7 +115,7 @@ pub fn make_point(
     let points = || local::open_marks(config, node).map(|(_, catalogue)| catalogue.points);
     // Earlier marks may have the same name, and the status may be a moment older than the points.
     let newest = points()?.last().map(|point| point.record.seq.0);
-    let floor = report_of(node)?.seq.committed.max(newest);
+    let floor = status_of(node)?.seq.committed.max(newest);
     commit(node, name, timeout)?;
     let is_new = |point: &Point| point.bookmark == Some(name) && Some(point.record.seq.0) > floor;
     let deadline = Instant::now() + timeout;
@@ -142,8 +142,8 @@ pub fn commit(node: &Node, name: Bookmark, timeout: Duration) -> Result<(), Fail
 }
 
 /// Returns the node's report, or the reason why the node cannot commit a mark now.
-pub fn ready_primary(node: &Node) -> Result<Report, Failure> {
-    let report = report_of(node)?;
+pub fn ready_primary(node: &Node) -> Result<Status, Failure> {
+    let report = status_of(node)?;
     let (code, text) = match &report.primary {
         Some(primary) if *primary != node.name => {
             let text = format!("{primary} is Primary: run this command there");

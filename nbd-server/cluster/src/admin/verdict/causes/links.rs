@@ -6,7 +6,7 @@ use crate::admin::quorums::quorum_of;
 use crate::admin::verdict::cluster_view::{ClusterView, ailment, is_connected, outsider, peer};
 use crate::admin::verdict::words::after;
 use crate::admin::verdict::{Cause, Urgency};
-use crate::admin::{Advice, Code, Connection, Report, Role, Silence, SilenceKind, repairs};
+use crate::admin::{Advice, Code, Connection, Role, Silence, SilenceKind, Status, repairs};
 use crate::config::{Node, NodeRole};
 
 pub(super) fn find(cluster: &ClusterView<'_>, primary: Option<&str>) -> Vec<Cause> {
@@ -76,7 +76,7 @@ fn moved(cluster: &ClusterView<'_>, name: &str) -> Option<Cause> {
 }
 
 /// A node that reaches none of the others may be the one that is cut off.
-fn isolated(cluster: &ClusterView<'_>, report: &Report) -> Option<Cause> {
+fn isolated(cluster: &ClusterView<'_>, report: &Status) -> Option<Cause> {
     let is_lost = |name| cluster.is_silent(name, SilenceKind::NoAnswer);
     let mut peers = report.peers.iter();
     let (name, has_peers) = (report.node.as_str(), !report.peers.is_empty());
@@ -212,7 +212,7 @@ fn mute(cluster: &ClusterView<'_>, name: &str, silence: &Silence) -> Cause {
 }
 
 /// Whether `node` refuses to connect to `other`, although both have the same history.
-fn stands_alone<'a>(cluster: &ClusterView<'a>, node: &Node, other: &Node) -> Option<&'a Report> {
+fn stands_alone<'a>(cluster: &ClusterView<'a>, node: &Node, other: &Node) -> Option<&'a Status> {
     let report = cluster.report(&node.name)?;
     let is_standalone = peer(report, &other.name)?.connection == Connection::StandAlone;
     (is_standalone && cluster.rift(&node.name, &other.name).is_none()).then_some(report)

@@ -3,10 +3,10 @@
 
 use crate::admin::verdict::cluster_view::ClusterView;
 use crate::admin::verdict::{Cause, Urgency};
-use crate::admin::{Code, Report, faults};
+use crate::admin::{Code, Status, faults};
 
 pub(super) fn find(cluster: &ClusterView<'_>, primary: Option<&str>) -> Vec<Cause> {
-    let is_ready = |r: &Report| r.phase().is_some() && !r.has(Code::Rewinding);
+    let is_ready = |r: &Status| r.phase().is_some() && !r.has(Code::Rewinding);
     let can_start = primary.is_some_and(|name| cluster.report(name).is_none_or(is_ready));
     let cause = |code, finding: fn(_, _) -> crate::admin::Finding| {
         let hosts = cluster.reports().filter(|report| report.has(code));

@@ -8,10 +8,10 @@ use crate::admin::facts::topics::LAST_MOUNTS;
 use crate::admin::remount::LastMounts;
 use crate::admin::verdict::cluster_view::ClusterView;
 use crate::admin::verdict::{Cause, Urgency};
-use crate::admin::{Advice, Code, Report, repairs};
+use crate::admin::{Advice, Code, Status, repairs};
 
 /// Whether the node's host has a mount or a device of a volume, working or not.
-pub(super) fn has_mount(report: &Report) -> bool {
+pub(super) fn has_mount(report: &Status) -> bool {
     report.file_systems.iter().flatten().next().is_some()
         || report.has(Code::DeadMount)
         || report.has(Code::MountWaits)
@@ -84,7 +84,7 @@ pub(super) fn follow_last_resort(cluster: &ClusterView<'_>, cause: &mut Cause) {
 }
 
 /// Whether the devices on the host of `user` would reconnect to a Primary on `host`.
-pub(super) fn can_follow(cluster: &ClusterView<'_>, user: &Report, host: &str) -> bool {
+pub(super) fn can_follow(cluster: &ClusterView<'_>, user: &Status, host: &str) -> bool {
     let mut nodes = cluster.nodes();
     !user.has(Code::DeadMount) && nodes.any(|node| node.name == host && node.nbd_listen.is_some())
 }

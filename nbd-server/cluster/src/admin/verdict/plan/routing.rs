@@ -6,12 +6,12 @@
 use crate::admin::verdict::cluster_view::ClusterView;
 use crate::admin::verdict::harm::Harm;
 use crate::admin::verdict::{Cause, Urgency, moving};
-use crate::admin::{Advice, Code, Report};
+use crate::admin::{Advice, Code, Status};
 
 pub(super) fn advise_move(cluster: &ClusterView<'_>, causes: &mut [Cause]) {
     let primary = cluster.service().serving();
     // With an address that is only unconfirmed, the service may have calls.
-    let is_stuck = |report: &&Report| {
+    let is_stuck = |report: &&Status| {
         let mut findings = report.findings.iter();
         report.service.as_ref().is_some_and(|own| own.down)
             && findings.any(|finding| Harm::of(finding) == Harm::NoRoute)

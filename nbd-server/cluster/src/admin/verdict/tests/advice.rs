@@ -31,7 +31,7 @@ fn wrong_addresses_are_corrected_on_their_host_and_lead_to_no_forced_promotion()
     assert_eq!(scene.commands(), ["c# replctl adjust"]);
     scene.kill("a");
     scene.kill("b");
-    scene.of("c").quorum = Some(false);
+    scene.report("c").quorum = Some(false);
     assert_eq!(scene.commands(), ["c# replctl adjust"]);
 }
 
@@ -51,7 +51,7 @@ fn a_node_whose_address_its_peers_do_not_know_is_a_fault_while_it_is_still_conne
 fn a_new_node_with_an_old_config_is_created_again_before_it_is_admitted() {
     let mut scene = Scene::new("abc");
     scene.exclude("c", Ailment::NotAdmitted);
-    scene.of("c").volumes[0].name = "old".into();
+    scene.report("c").volumes[0].name = "old".into();
     let commands = scene.commands();
     assert!(matches!(&commands[..], [only] if only.contains("create --wipe")));
 }
@@ -137,7 +137,7 @@ fn promote_is_advised_only_where_it_succeeds_and_nothing_else_does_it() {
     let mut scene = Scene::new("abw");
     scene.kill("a");
     assert!(promotes(&scene));
-    scene.of("b").volumes[0].disk_state = DiskState::Outdated;
+    scene.report("b").volumes[0].disk_state = DiskState::Outdated;
     assert!(!promotes(&scene));
     let mut scene = Scene::with_failover("abw");
     scene.kill("a");
@@ -148,7 +148,7 @@ fn promote_is_advised_only_where_it_succeeds_and_nothing_else_does_it() {
 fn the_texts_of_a_node_without_codes_are_shown() {
     let mut scene = Scene::new("abc");
     scene.report("b").diagnosis = None;
-    let status = scene.of("b");
+    let status = scene.report("b");
     (status.health, status.health_reason) = (Health::Degraded, "worn; replace it".into());
     scene.finds("b", fault(Code::DiskFull));
     let causes = scene.verdict().causes;
@@ -188,7 +188,7 @@ fn a_witness_is_admitted_only_after_a_second_copy() {
     assert_eq!(scene.codes(), ["drbd-move"]);
 
     // DRBD may have served on that host, so only the move may promote the only copy.
-    (scene.of("a").role, scene.of("a").primary) = (crate::admin::Role::Secondary, None);
+    (scene.report("a").role, scene.report("a").primary) = (crate::admin::Role::Secondary, None);
     let commands = scene.commands();
     assert!(!commands.concat().contains("promote"), "{commands:?}");
 }
@@ -234,18 +234,18 @@ fn the_usable_node_with_the_newest_log_is_promoted() {
     type Change = fn(&mut Scene);
     let cases: [(Change, &str); 7] = [
         (|_| (), "c"),
-        (|scene| scene.of("b").seq.durable = Some(9), "b"),
-        (|scene| scene.of("b").epoch += 1, "b"),
-        (|scene| scene.of("c").fenced = Some(true), "b"),
-        (|scene| scene.of("c").quorum = Some(false), "b"),
-        (|scene| scene.of("c").health = Health::Down, "b"),
-        (|scene| scene.of("c").volumes.clear(), "b"),
+        (|scene| scene.report("b").seq.durable = Some(9), "b"),
+        (|scene| scene.report("b").epoch += 1, "b"),
+        (|scene| scene.report("c").fenced = Some(true), "b"),
+        (|scene| scene.report("c").quorum = Some(false), "b"),
+        (|scene| scene.report("c").health = Health::Down, "b"),
+        (|scene| scene.report("c").volumes.clear(), "b"),
     ];
     for (number, (change, host)) in cases.into_iter().enumerate() {
         let mut scene = Scene::new("abc");
         scene.kill("a");
-        scene.of("b").seq.durable = Some(5);
-        scene.of("c").seq.durable = Some(9);
+        scene.report("b").seq.durable = Some(5);
+        scene.report("c").seq.durable = Some(9);
         change(&mut scene);
         assert_eq!(
             scene.commands()[0],
@@ -286,7 +286,7 @@ fn only_a_whole_copy_is_promoted_by_force_and_the_loss_names_only_data_nodes() {
         for name in ["c", "d"] {
             scene.ails(name, Health::Down, Ailment::NoMajority, "no majority");
         }
-        scene.of("c").volumes[0].disk_state = disk;
+        scene.report("c").volumes[0].disk_state = disk;
         let step = scene.verdict().causes.pop().unwrap().advice.remove(0);
         assert_eq!(step.host, host);
         assert!(step.loses.unwrap().ends_with("may be on a or b"));
@@ -299,8 +299,8 @@ fn a_fence_is_lifted_on_the_primary_or_else_on_a_data_node_with_quorum() {
     scene.peer("a", "c").fenced = Some(true);
     assert_eq!(scene.commands(), ["a# repl-fence unfence c"]);
     scene.kill("a");
-    scene.of("c").fenced = Some(true);
-    scene.of("b").quorum = Some(false);
+    scene.report("c").fenced = Some(true);
+    scene.report("b").quorum = Some(false);
     assert!(scene.commands().contains(&"c# repl-fence unfence c".into()));
 }
 

@@ -12,8 +12,8 @@ fn scene_with(all: &str, node: &str, membership: Membership) -> Scene {
     for other in names(all).iter().filter(|other| *other != node) {
         scene.peer(other, node).membership = Some(membership);
     }
-    scene.of(node).membership = Some(membership);
-    for volume in &mut scene.of(node).volumes {
+    scene.report(node).membership = Some(membership);
+    for volume in &mut scene.report(node).volumes {
         volume.disk_state = DiskState::Outdated;
     }
     scene
@@ -44,7 +44,7 @@ fn one_of_two_voters_gets_confirm_stopped_whatever_other_nodes_the_config_has() 
             for (survivor, partner, step) in [("b", "a", on_b), ("a", "b", on_a)] {
                 for lost in [partner.to_owned(), format!("{partner}{third}")] {
                     let mut scene = scene_with(all, third, membership);
-                    scene.of(third).seq.durable = Some(9);
+                    scene.report(third).seq.durable = Some(9);
                     strand(&mut scene, survivor, &lost);
                     assert_eq!(risky(&scene), [step], "{membership}, without {lost}");
                     count(&mut scene, survivor, "ab", "ab");
@@ -79,7 +79,7 @@ fn an_absent_node_without_a_vote_is_no_reason_for_the_force() {
     let mut scene = scene_with("abc", "a", Membership::Out);
     scene.kill("a");
     for name in ["b", "c"] {
-        scene.of(name).fenced = Some(true);
+        scene.report(name).fenced = Some(true);
     }
     assert_eq!(risky(&scene), [""; 0]);
 }

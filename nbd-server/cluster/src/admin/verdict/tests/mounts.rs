@@ -28,8 +28,8 @@ pub(super) fn used(bytes: u64, inodes: u64) -> FileSystem {
 pub(super) fn find(scene: &mut Scene, host: &str, finding: Finding) {
     // A client applies the limits to each finding that it receives.
     scene.report(host).findings.push(finding.bounded());
-    if scene.of(host).health == Health::Ok {
-        scene.of(host).health = Health::Degraded;
+    if scene.report(host).health == Health::Ok {
+        scene.report(host).health = Health::Degraded;
     }
 }
 
@@ -66,9 +66,9 @@ pub(super) fn dead(host: &str, of: Use) -> Finding {
 
 /// Demotes `a`. The log of `c` is the longest.
 fn demote(scene: &mut Scene) {
-    scene.of("a").role = Role::Secondary;
+    scene.report("a").role = Role::Secondary;
     for (name, durable) in [("a", 7), ("b", 8), ("c", 9)] {
-        (scene.of(name).primary, scene.of(name).seq.durable) = (None, Some(durable));
+        (scene.report(name).primary, scene.report(name).seq.durable) = (None, Some(durable));
     }
 }
 
@@ -127,7 +127,7 @@ fn the_mount_moves_if_its_host_cannot_serve() {
     let mut scene = mounted(Use::Attach);
     demote(&mut scene);
     find(&mut scene, "a", dead("a", Use::Attach));
-    scene.of("a").quorum = Some(false);
+    scene.report("a").quorum = Some(false);
     assert_eq!(
         scene.commands(),
         ["c# replctl promote", "a# remove", "c# mount"]
@@ -146,7 +146,7 @@ fn a_mount_that_was_lost_with_its_host_returns_unless_the_operator_has_removed_i
         (
             |s| {
                 s.report("a").started_ms = Some(2);
-                s.of("c").epoch += 1;
+                s.report("c").epoch += 1;
             },
             &["c# replctl promote"],
         ),
@@ -171,7 +171,7 @@ fn a_mount_that_was_lost_with_its_host_returns_unless_the_operator_has_removed_i
         demote(&mut scene);
         let last = LastMounts {
             host: "a".into(),
-            epoch: scene.of("a").epoch,
+            epoch: scene.report("a").epoch,
             started_ms: None,
             devices: vec![*dead("a", Use::Attach).remount.unwrap()],
         };
@@ -187,7 +187,7 @@ fn a_lost_mount_stays_in_the_plan_after_the_promotion_until_the_volume_is_used()
     let mut scene = Scene::new("abc");
     let last = LastMounts {
         host: "c".into(),
-        epoch: scene.of("a").epoch - 1,
+        epoch: scene.report("a").epoch - 1,
         started_ms: None,
         devices: vec![*dead("c", Use::Attach).remount.unwrap()],
     };
@@ -197,7 +197,7 @@ fn a_lost_mount_stays_in_the_plan_after_the_promotion_until_the_volume_is_used()
     assert_eq!(mounts(&scene), None);
     scene.kill("c");
     assert_eq!(mounts(&scene), Some(0));
-    scene.of("a").volumes[0].nbd_clients = Some(1);
+    scene.report("a").volumes[0].nbd_clients = Some(1);
     assert_eq!(mounts(&scene), None);
 }
 
@@ -208,7 +208,7 @@ fn the_primary_mounts_a_volume_once_and_only_if_nothing_uses_it() {
         find(&mut scene, host, dead(host, Use::Attach));
     }
     assert_eq!(scene.commands(), ["b# remove", "a# mount", "c# remove"]);
-    scene.of("a").volumes[0].nbd_clients = Some(1);
+    scene.report("a").volumes[0].nbd_clients = Some(1);
     assert_eq!(scene.commands(), ["b# remove", "c# remove"]);
 }
 
@@ -235,7 +235,7 @@ fn a_last_resort_mounts_the_volume_only_after_its_promotion() {
         let mut scene = Scene::new("ab");
         let last = LastMounts {
             host: "a".into(),
-            epoch: scene.of("a").epoch,
+            epoch: scene.report("a").epoch,
             started_ms: None,
             devices: vec![*dead("a", Use::Attach).remount.unwrap()],
         };

@@ -159,7 +159,7 @@ fn after_the_loss_of_the_active_host() {
                 ["b", last]
                     .into_iter()
                     .filter(|name| *name < "w")
-                    .for_each(|name| s.of(name).fenced = Some(true))
+                    .for_each(|name| s.report(name).fenced = Some(true))
             },
             "unfence b",
         ),

@@ -36,7 +36,7 @@ impl Scene {
         peer.replication = Replication::SyncSource;
         peer.disk_state = DiskState::Outdated;
         peer.membership = Some(membership);
-        let status = self.of(name);
+        let status = self.report(name);
         status.membership = Some(membership);
         status.volumes[0].disk_state = DiskState::Outdated;
         self.ails(name, Health::Degraded, Ailment::Behind, "behind");
@@ -49,13 +49,13 @@ impl Scene {
         if why == Ailment::OtherHistory {
             peer.connection = Connection::StandAlone;
             self.peer(name, "a").connection = Connection::StandAlone;
-            self.of(name).primary = None;
+            self.report(name).primary = None;
         }
         self.diagnosis("a").set_outsider(name, why);
     }
 
     pub(super) fn ails(&mut self, name: &str, health: Health, ailment: Ailment, reason: &str) {
-        let status = self.of(name);
+        let status = self.report(name);
         (status.health, status.health_reason) = (health, reason.into());
         status.quorum = Some(ailment != Ailment::NoMajority);
         self.diagnosis(name).set_ailment(ailment);
@@ -63,9 +63,9 @@ impl Scene {
 
     pub(super) fn finds(&mut self, name: &str, finding: Finding) {
         let report = self.report(name);
-        *report = Report {
+        *report = Status {
             diagnosis: report.diagnosis.clone(),
-            ..Report::merge(report.status.clone(), vec![finding])
+            ..Status::merge(report.clone(), vec![finding])
         };
     }
 

@@ -15,12 +15,12 @@ fn each_node_s_own_report_decides_whether_another_may_stop() {
         |scene| scene.cut("a", "c"),
         |scene| scene.peer("c", "a").connection = Connection::StandAlone,
         |scene| scene.peer("c", "a").replication = Replication::SyncTarget,
-        |scene| scene.of("c").membership = Some(Membership::Joining),
-        |scene| scene.of("c").volumes[0].disk_state = DiskState::Outdated,
+        |scene| scene.report("c").membership = Some(Membership::Joining),
+        |scene| scene.report("c").volumes[0].disk_state = DiskState::Outdated,
         |scene| scene.finds("c", fault(Code::DiskHangs)),
         |scene| scene.finds("c", fault(Code::DiskFailed)),
         |scene| {
-            let volumes = &mut scene.of("c").volumes;
+            let volumes = &mut scene.report("c").volumes;
             volumes.push(volumes[0].clone());
             volumes[1].disk_state = DiskState::Inconsistent;
         },
@@ -56,7 +56,7 @@ fn a_second_silent_node_neither_counts_nor_may_stop() {
 fn the_silent_primary_may_stop_only_for_a_successor_without_a_fence() {
     for (fenced, may_stop) in [(false, true), (true, false)] {
         let mut scene = silent("abw");
-        scene.of("b").fenced = Some(fenced);
+        scene.report("b").fenced = Some(fenced);
         assert_eq!(scene.verdict().stop_of("a").is_allowed(), may_stop);
     }
 }
@@ -77,7 +77,7 @@ fn a_follower_knows_of_a_voter_that_the_config_file_lacks() {
 fn a_stalled_former_primary_does_not_hide_its_silent_successor() {
     for (epoch, serves) in [(2, Some("a")), (3, None)] {
         let mut scene = silent("abc");
-        let old = scene.of("b");
+        let old = scene.report("b");
         (old.role, old.epoch, old.primary) = (Role::Primary, epoch, Some("b".into()));
         old.suspended = Suspended::Quorum;
         assert_eq!(scene.verdict().serves.as_deref(), serves);

@@ -5,7 +5,7 @@ use crate::admin::facts::topics::{CONFIG_FILE, ConfigFile};
 
 fn without_primary(mut scene: Scene, epoch: u64) -> Scene {
     for name in ["a", "b", "c"] {
-        let status = scene.of(name);
+        let status = scene.report(name);
         (status.role, status.primary, status.epoch) = (Role::Secondary, None, epoch);
         status.seq.durable = Some(7 * epoch);
         for peer in &mut status.peers {
@@ -24,7 +24,7 @@ fn a_new_disk_is_unused_unless_a_service_waits_for_it() {
     scene.nobody("the disk is not in use: it is new");
     scene.kill("c");
     scene.nobody("the disk is not in use: it is new here, and waits for c");
-    scene.of("b").epoch = 1;
+    scene.report("b").epoch = 1;
     assert_eq!(scene.verdict().unused, None);
     let supervised = without_primary(Scene::with_failover("abc"), 0);
     assert_eq!(supervised.verdict().unused, None);
@@ -33,9 +33,9 @@ fn a_new_disk_is_unused_unless_a_service_waits_for_it() {
 #[test]
 fn a_reverted_disk_is_unused_until_anything_may_have_used_it() {
     let changes: [fn(&mut Scene); 8] = [
-        |s| s.of("b").epoch = 4,
-        |s| s.of("a").seq.durable = Some(22),
-        |s| s.of("a").quorum = Some(false),
+        |s| s.report("b").epoch = 4,
+        |s| s.report("a").seq.durable = Some(22),
+        |s| s.report("a").quorum = Some(false),
         |s| s.report("b").facts.get_or_insert_default().set_pacemaker(),
         |s| s.finds("b", fault(Code::DrbdMove)),
         |s| s.finds("b", fault(Code::Unprotected)),
@@ -80,7 +80,7 @@ fn a_host_that_has_missed_the_revert_is_told_only_to_revert() {
     assert_eq!(scene.verdict().unreverted, ["c"]);
     assert!(scene.commands()[0].contains("protect --revert"));
     // A new `protect` promotes its host.
-    scene.of("c").epoch = 4;
+    scene.report("c").epoch = 4;
     assert!(scene.verdict().unreverted.is_empty());
     for (epoch, has_missed) in [(3, true), (4, false)] {
         let facts = scene.report("c").facts.get_or_insert_default();

@@ -23,7 +23,7 @@ fn an_old_host_is_told_to_bring_the_forced_one_back_before_it_restores_the_vote(
         scene.report("b").votes.withheld = withheld(witness, "a");
         scene.ails("b", Health::Down, Ailment::NoMajority, "no majority");
         scene.ails(witness, Health::Down, Ailment::VoteIgnored, "withholds");
-        scene.of(witness).quorum = Some(false);
+        scene.report(witness).quorum = Some(false);
         scene.diagnosis(witness).witness_cluster = Some("pbx-1".into());
         assert_eq!(scene.commands(), ["a# systemctl start repld@pbx", restore]);
     }
@@ -58,10 +58,10 @@ fn after_a_restored_vote_the_old_host_comes_first_and_each_promotion_names_its_l
     for name in ["b", "w"] {
         scene.exclude(name, Ailment::OtherHistory);
     }
-    scene.of("a").role = Role::Secondary;
-    scene.of("a").primary = None;
-    scene.of("a").epoch += 1;
-    scene.of("b").volumes[0].disk_state = DiskState::Outdated;
+    scene.report("a").role = Role::Secondary;
+    scene.report("a").primary = None;
+    scene.report("a").epoch += 1;
+    scene.report("b").volumes[0].disk_state = DiskState::Outdated;
     scene.report("b").votes.superseded_by = Some("a".into());
     let choice = ["!b# replctl promote", "!a# replctl promote"];
     assert_eq!(scene.commands(), choice);
@@ -83,9 +83,9 @@ fn a_copied_witness_is_not_admitted_while_both_copies_run() {
 #[test]
 fn a_witness_is_overruled_only_when_both_hosts_are_connected() {
     let mut scene = Scene::new("abx");
-    scene.of("a").role = Role::Secondary;
+    scene.report("a").role = Role::Secondary;
     for name in ["a", "b", "x"] {
-        scene.of(name).primary = None;
+        scene.report(name).primary = None;
     }
     for name in ["a", "b"] {
         scene.ails(name, Health::Down, Ailment::RolledBack, "damaged");
@@ -106,9 +106,9 @@ fn a_witness_is_overruled_only_when_both_hosts_are_connected() {
 /// A cluster whose Primary has stepped down.
 fn without_primary(names: &str) -> Scene {
     let mut scene = Scene::new(names);
-    scene.of("a").role = Role::Secondary;
+    scene.report("a").role = Role::Secondary;
     for name in names.chars() {
-        scene.of(&name.to_string()).primary = None;
+        scene.report(&name.to_string()).primary = None;
     }
     scene
 }
@@ -143,8 +143,8 @@ fn the_other_host_takes_over_from_a_lost_store_without_force() {
     ] {
         let mut scene = without_primary(names);
         scene.ails("a", Health::Down, Ailment::ForeignStores, "Inconsistent");
-        scene.of("a").volumes[0].disk_state = DiskState::Inconsistent;
-        scene.of("b").volumes[0].disk_state = DiskState::Outdated;
+        scene.report("a").volumes[0].disk_state = DiskState::Inconsistent;
+        scene.report("b").volumes[0].disk_state = DiskState::Outdated;
         assert_eq!(scene.commands(), expected);
     }
 }
@@ -155,7 +155,7 @@ fn a_silent_primary_serves_only_while_its_heartbeats_arrive() {
     scene.silence("a", SilenceKind::NoAnswer);
     for (left_ms, serves) in [(500, Some("a")), (0, None)] {
         for name in ["b", "x"] {
-            scene.of(name).lease_left_ms = Some(left_ms);
+            scene.report(name).lease_left_ms = Some(left_ms);
         }
         assert_eq!(scene.verdict().serves.as_deref(), serves);
     }

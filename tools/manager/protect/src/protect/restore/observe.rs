@@ -10,7 +10,7 @@ use repl_base::nodes::room::{Data, Survey};
 use repl_base::system::paths::below;
 use repl_base::system::{programs, systemd};
 use repl_base::ui::when::Clock;
-use repl_cluster::admin::client::report_of;
+use repl_cluster::admin::client::status_of;
 use repl_cluster::admin::placement::Orders;
 use repl_cluster::node::pacemaker;
 use repl_cluster::tls::identity::replctl;
@@ -90,7 +90,7 @@ pub(super) fn service_volumes(job: &Job<'_>) -> Vec<String> {
 
 pub(super) fn cluster(job: &Job<'_>, others: &Others<'_>) -> Result<Facts, Failure> {
     let (config, node) = (job.config, job.node);
-    let (report, attached, marks) = (report_of(node)?, attach::attached(node), marks(job));
+    let (report, attached, marks) = (status_of(node)?, attach::attached(node), marks(job));
     let volumes = report.volumes.iter().map(|volume| OwnVolume {
         name: volume.name.clone(),
         size_bytes: volume.size,

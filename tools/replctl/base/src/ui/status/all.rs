@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use repl_cluster::admin::primary::primary_among;
 use repl_cluster::admin::{
-    Cause, Connection, DiskState, Judgement, PeerStatus, Replication, Report, Role,
+    Cause, Connection, DiskState, Judgement, PeerStatus, Replication, Role, Status,
 };
 use repl_cluster::config::size;
 
@@ -16,7 +16,7 @@ use super::{
 /// A node, and its report or the reason why there is none.
 pub struct Asked<'a> {
     pub node: &'a str,
-    pub said: Result<&'a Report, &'a str>,
+    pub said: Result<&'a Status, &'a str>,
 }
 
 /// Formats the answers of all nodes, beginning with the verdict on the cluster.
@@ -119,7 +119,7 @@ fn views<'a>(name: &str, answers: &[Asked<'a>]) -> impl Iterator<Item = (&'a str
     let mut statuses: Vec<_> = answers.iter().filter_map(|a| a.said.ok()).collect();
     let primary = primary_among(statuses.iter().copied(), |status| status);
     statuses.sort_by_key(|status| primary.is_none_or(|primary| primary.node != status.node));
-    let view = |status: &'a Report| {
+    let view = |status: &'a Status| {
         let peer = status.peers.iter().find(|peer| peer.name == name)?;
         Some((status.node.as_str(), peer))
     };
@@ -133,7 +133,7 @@ pub(super) fn is_connected(peer: &PeerStatus) -> bool {
 }
 
 /// Returns the remarks about a node that answered.
-fn remarks(report: &Report, causes: &[Cause]) -> Vec<String> {
+fn remarks(report: &Status, causes: &[Cause]) -> Vec<String> {
     let texts = report.notices_beside(causes).into_iter();
     let texts = texts.chain(integrity(&report.integrity));
     texts.filter(|text| !text.is_empty()).collect()
@@ -215,16 +215,16 @@ mod tests {
     use super::*;
 
     /// Returns the reports of the Secondary pbx-b and the Primary pbx-a. Both are connected to pbx-c.
-    fn reports() -> [Report; 2] {
+    fn reports() -> [Status; 2] {
         [("pbx-b", Role::Secondary), ("pbx-a", Role::Primary)].map(|(node, role)| {
             let mut status = repl_testing::example_status();
             (status.node, status.role) = (node.into(), role);
             status.peers[1].connection = Connection::Connected;
-            status.into()
+            status
         })
     }
 
-    fn asked(reports: &[Report]) -> Vec<Asked<'_>> {
+    fn asked(reports: &[Status]) -> Vec<Asked<'_>> {
         reports
             .iter()
             .map(|report| Asked {
@@ -242,7 +242,7 @@ mod tests {
     fn a_row_shows_the_worst_volume() {
         let mut reports = reports();
         for state in [DiskState::Inconsistent, DiskState::Outdated] {
-            repl_testing::add_volume(&mut reports[0].status, state);
+            repl_testing::add_volume(&mut reports[0], state);
         }
         let answers = asked(&reports);
         assert_eq!(node(&answers[0], &answers)[3].text, "Inconsistent");
@@ -252,7 +252,7 @@ mod tests {
     fn a_silent_node_is_shown_as_the_primary_sees_it_while_they_are_connected() {
         let mut reports = reports();
         for (report, state, bytes) in [(0, DiskState::Outdated, 1), (1, DiskState::UpToDate, 2)] {
-            let peer = &mut reports[report].status.peers[1];
+            let peer = &mut reports[report].peers[1];
             (peer.disk_state, peer.behind_bytes) = (state, Some(bytes));
         }
         let silent = Asked {
@@ -263,7 +263,7 @@ mod tests {
             texts(&node(&silent, &asked(&reports)))[3..5],
             ["UpToDate", "2 B"]
         );
-        reports[1].status.peers[1].connection = Connection::Connecting;
+        reports[1].peers[1].connection = Connection::Connecting;
         assert_eq!(
             texts(&node(&silent, &asked(&reports)))[3..5],
             ["Outdated", "1 B"]
@@ -273,9 +273,9 @@ mod tests {
     #[test]
     fn sizes_come_from_the_primary_and_clients_from_each_node_and_volume() {
         let mut reports = reports();
-        repl_testing::add_volume(&mut reports[1].status, DiskState::UpToDate);
-        reports[1].status.volumes[0].size = 9 << 30;
-        reports[1].status.volumes[1].nbd_clients = Some(0);
+        repl_testing::add_volume(&mut reports[1], DiskState::UpToDate);
+        reports[1].volumes[0].size = 9 << 30;
+        reports[1].volumes[1].nbd_clients = Some(0);
         let rows = volumes(&asked(&reports));
         assert_eq!(texts(&rows[1]), ["db", "9 GiB", "1 on pbx-b, 1 on pbx-a"]);
         assert_eq!(texts(&rows[2]), ["rec", "8 GiB", "none"]);
@@ -288,7 +288,7 @@ mod tests {
             (0, "pbx-a", Replication::SyncTarget),
             (1, "pbx-b", Replication::SyncSource),
         ] {
-            let peer = &mut reports[report].status.peers[0];
+            let peer = &mut reports[report].peers[0];
             (peer.name, peer.replication, peer.sync_left_bytes) =
                 (name.into(), replication, Some(1));
         }

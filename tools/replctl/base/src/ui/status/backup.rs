@@ -1,9 +1,9 @@
 //! Formats the age of the last good backup.
 
-use repl_cluster::admin::Report;
+use repl_cluster::admin::Status;
 
 /// Returns the line about the newest good backup in these reports. It is empty without `[backup]`.
-pub fn line<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String {
+pub fn line<'a>(reports: impl IntoIterator<Item = &'a Status>) -> String {
     let all = Vec::from_iter(
         reports
             .into_iter()

@@ -4,7 +4,7 @@
 use repl_cluster::admin::file_system::FileSystem;
 use repl_cluster::admin::paths::PathState;
 use repl_cluster::admin::undo::UndoState;
-use repl_cluster::admin::{Code, DiskState, Health, Judgement, Report, Role};
+use repl_cluster::admin::{Code, DiskState, Health, Judgement, Role, Status};
 use repl_cluster::config::{Config, Node};
 
 use super::all::{self, Asked};
@@ -96,7 +96,7 @@ fn hosts(me: &str, answers: &[Asked<'_>]) -> String {
     if !answers.iter().all(is_sound) {
         return String::new();
     }
-    let line = |report: &Report| {
+    let line = |report: &Status| {
         let disk = if report.role == Role::Witness {
             ""
         } else {
@@ -116,13 +116,13 @@ fn hosts(me: &str, answers: &[Asked<'_>]) -> String {
         .collect()
 }
 
-fn is_filling(report: &Report) -> bool {
+fn is_filling(report: &Status) -> bool {
     let mut all = report.file_systems.iter().flatten();
     all.any(|used| used.percent() >= FileSystem::FILLING_PERCENT)
 }
 
 /// Returns a line for each file system that no table has, and for each volume without one.
-fn space(answers: &[Asked<'_>], reports: &[&Report]) -> String {
+fn space(answers: &[Asked<'_>], reports: &[&Status]) -> String {
     let mut out = String::new();
     for report in reports.iter().filter(|report| !is_filling(report)) {
         out.extend(report.file_systems.iter().flatten().map(|used| {
@@ -154,17 +154,17 @@ fn space(answers: &[Asked<'_>], reports: &[&Report]) -> String {
     out
 }
 
-fn faulty_tables(answers: &[Asked<'_>], reports: &[&Report], colour: bool) -> String {
+fn faulty_tables(answers: &[Asked<'_>], reports: &[&Status], colour: bool) -> String {
     let with =
-        |has_fault: fn(&Report) -> bool| reports.iter().copied().filter(move |r| has_fault(r));
-    let has_bad_undo = |report: &Report| {
+        |has_fault: fn(&Status) -> bool| reports.iter().copied().filter(move |r| has_fault(r));
+    let has_bad_undo = |report: &Status| {
         report
             .undo
             .as_ref()
             .is_some_and(|undo| undo.state == UndoState::Failed || undo.lacks_room)
     };
     // The table of the nodes explains the paths to a peer without any connection.
-    let has_bad_path = |report: &Report| {
+    let has_bad_path = |report: &Status| {
         report.paths.iter().any(|path| {
             path.state.is_fault()
                 && !path.is_needless(report.role)
@@ -184,7 +184,7 @@ fn faulty_tables(answers: &[Asked<'_>], reports: &[&Report], colour: bool) -> St
 }
 
 /// Returns the lines about a node's unusual states that need not lower its health.
-fn oddities(report: &Report) -> String {
+fn oddities(report: &Status) -> String {
     let untested = report
         .paths
         .iter()

@@ -1,12 +1,12 @@
 //! Formats the use of the mounted volumes.
 
-use repl_cluster::admin::Report;
+use repl_cluster::admin::Status;
 use repl_cluster::admin::file_system::FileSystem;
 
 use super::{Cell, Colour, aligned, bytes, cell, headings, plain};
 
 /// Formats a table of the file systems in these reports. Returns nothing if there is none.
-pub(super) fn table<'a>(reports: impl IntoIterator<Item = &'a Report>, colour: bool) -> String {
+pub(super) fn table<'a>(reports: impl IntoIterator<Item = &'a Status>, colour: bool) -> String {
     let mut rows = headings("VOLUME,USED,FREE,SPACE,INODES,MOUNTED AT");
     for report in reports {
         rows.extend(report.file_systems.iter().flatten().map(|used| {

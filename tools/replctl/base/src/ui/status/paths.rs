@@ -1,13 +1,13 @@
 //! Formats the paths between nodes that have several addresses.
 
-use repl_cluster::admin::Report;
+use repl_cluster::admin::Status;
 use repl_cluster::admin::paths::PathStatus;
 
 use super::{Colour, aligned, cell, headings, plain};
 use crate::ui::output::readable;
 
 /// Formats a table with a row for each address that a node tests, followed by the errors.
-pub(super) fn table<'a>(reports: impl IntoIterator<Item = &'a Report>, colour: bool) -> String {
+pub(super) fn table<'a>(reports: impl IntoIterator<Item = &'a Status>, colour: bool) -> String {
     let (mut rows, mut errors) = (headings("PATH FROM,TO,ADDRESS,STATE"), String::new());
     for report in reports {
         for path in report.paths.iter().filter(|p| !p.is_needless(report.role)) {

@@ -2,14 +2,14 @@
 
 use std::time::UNIX_EPOCH;
 
-use repl_cluster::admin::Report;
+use repl_cluster::admin::Status;
 use repl_cluster::admin::service::Phase;
 
 use super::backup::age;
 
 /// Returns a line for each host that has counted its calls.
-pub(super) fn calls<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String {
-    let line = |r: &Report| {
+pub(super) fn calls<'a>(reports: impl IntoIterator<Item = &'a Status>) -> String {
+    let line = |r: &Status| {
         let service = r.service.as_ref()?;
         Some(format!(
             "  {} on {}{}\n",
@@ -22,7 +22,7 @@ pub(super) fn calls<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String
 }
 
 /// Returns the line about the last drill. It is empty without `[service]`.
-pub fn drill<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String {
+pub fn drill<'a>(reports: impl IntoIterator<Item = &'a Status>) -> String {
     let all = reports
         .into_iter()
         .filter_map(|r| r.service.as_ref()?.drills);
@@ -42,7 +42,7 @@ pub fn drill<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String {
 }
 
 /// Returns one line for all hosts. It is empty unless one of them has a record.
-pub(super) fn line<'a>(reports: impl Iterator<Item = &'a Report>) -> String {
+pub(super) fn line<'a>(reports: impl Iterator<Item = &'a Status>) -> String {
     let hosts = Vec::from_iter(reports.filter_map(|r| Some((&r.node, r.service.as_ref()?))));
     if hosts
         .iter()

@@ -20,7 +20,7 @@ pub(super) fn config() -> Config {
 }
 
 fn table(status: &Status, colour: bool) -> String {
-    let report = Report::from(status.clone());
+    let report = status.clone();
     super::table(&report, &report.causes(&config()), colour)
 }
 
@@ -92,9 +92,9 @@ fn all_nodes_with_one_that_is_down_and_one_in_a_resync() {
     b.peers[0].replication = Replication::SyncTarget;
     b.peers[0].sync_percent = Some(25.0);
     b.peers[0].sync_left_bytes = Some(3 << 30);
-    let (mut a, mut b) = (Report::from(a), Report::from(b));
+    let (mut a, mut b) = (a, b);
     a.diagnosis = Some(Diagnosis::default());
-    b.status.primary = None;
+    b.primary = None;
     let silence = Silence::from("pbx-c can not be asked: no answer within 2 s".to_owned());
     let verdict = Judgement::new(&config(), &[Ok(&a), Ok(&b), Err(&silence)].map(Some));
     let answers = [
@@ -236,8 +236,8 @@ fn a_notice_gets_its_own_line() {
 }
 
 /// Returns the table of the example with `change` applied, without causes.
-fn table_with(change: impl FnOnce(&mut Report)) -> String {
-    let mut report = Report::from(example());
+fn table_with(change: impl FnOnce(&mut Status)) -> String {
+    let mut report = example();
     change(&mut report);
     super::table(&report, &[], false)
 }
@@ -254,9 +254,7 @@ fn the_rest_of_a_reservation_is_rounded_up() {
 #[test]
 fn delays_are_shown_from_one_second_and_rounded_down() {
     for (ms, is_shown) in [(999, false), (1000, true), (1999, true)] {
-        let text = table_with(|r| {
-            (r.status.seq.unapplied_ms, r.status.last_progress_ms) = (Some(ms), Some(ms))
-        });
+        let text = table_with(|r| (r.seq.unapplied_ms, r.last_progress_ms) = (Some(ms), Some(ms)));
         assert_eq!(
             [" s behind", "STALLED", "(1 s behind)", "STALLED for 1 s"]
                 .map(|part| text.contains(part)),
@@ -310,8 +308,8 @@ fn a_new_resource_differs_from_one_that_has_lost_its_primary() {
         ),
     ] {
         let text = table_with(|r| {
-            (r.status.primary, r.status.quorum) = (None, None);
-            (r.status.epoch, r.status.fenced) = (epoch, Some(fenced));
+            (r.primary, r.quorum) = (None, None);
+            (r.epoch, r.fenced) = (epoch, Some(fenced));
         });
         assert_contains(&text, &[line]);
     }
@@ -320,7 +318,7 @@ fn a_new_resource_differs_from_one_that_has_lost_its_primary() {
 #[test]
 fn a_peer_gets_a_line_for_each_remark_that_no_cause_has() {
     let text = table_with(|r| {
-        let peers = &mut r.status.peers;
+        let peers = &mut r.peers;
         (peers[0].membership, peers[0].fenced) = (Some(Membership::Member), Some(false));
         (peers[1].membership, peers[1].fenced) = (Some(Membership::Out), Some(true));
     });
@@ -335,11 +333,8 @@ fn a_peer_gets_a_line_for_each_remark_that_no_cause_has() {
 fn the_advice_on_clients_needs_a_client_on_any_volume() {
     for clients in [0, 1] {
         let text = table_with(|r| {
-            repl_testing::add_volume(&mut r.status, DiskState::UpToDate);
-            (
-                r.status.volumes[0].nbd_clients,
-                r.status.volumes[1].nbd_clients,
-            ) = (Some(0), Some(clients));
+            repl_testing::add_volume(r, DiskState::UpToDate);
+            (r.volumes[0].nbd_clients, r.volumes[1].nbd_clients) = (Some(0), Some(clients));
         });
         assert_eq!(text.contains("clients: detach"), clients == 1, "{text}");
     }
@@ -364,7 +359,7 @@ fn each_write_lease_shows_its_owner_and_its_connection() {
 
 #[test]
 fn a_step_that_can_lose_data_lacks_its_answer() {
-    let mut found = Report::from(example()).causes(&config()).remove(0);
+    let mut found = example().causes(&config()).remove(0);
     found.advice = vec![
         Advice::run("a", "force it", "replctl promote --force")
             .confirmed("pbx")

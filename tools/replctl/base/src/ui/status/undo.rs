@@ -1,14 +1,14 @@
 //! Formats the state of the undo files.
 
-use repl_cluster::admin::Report;
+use repl_cluster::admin::Status;
 use repl_cluster::admin::undo::{UndoState, keep_text};
 
 use super::{Colour, aligned, bytes, cell, headings, plain};
 use crate::ui::when::Clock;
 
 /// Formats a table with a row for each node that has an undo file.
-pub(super) fn table<'a>(reports: impl IntoIterator<Item = &'a Report>, colour: bool) -> String {
-    let row = |report: &Report| {
+pub(super) fn table<'a>(reports: impl IntoIterator<Item = &'a Status>, colour: bool) -> String {
+    let row = |report: &Status| {
         let undo = report.undo.as_ref()?;
         let points = match (undo.state, undo.range()) {
             (UndoState::Off, _) => return None,

@@ -13,7 +13,7 @@ fn took(ms: u64) -> Tally {
 
 /// Returns what the Primary pbx-a waits for. `disks_ms` has the journals of pbx-a to pbx-c, or 0 for
 /// a silent node. `acks_ms` has the acknowledgements of pbx-b and pbx-c.
-fn waits(disks_ms: [u64; 3], acks_ms: [u64; 2], change: fn(&mut Config, &mut Report)) -> String {
+fn waits(disks_ms: [u64; 3], acks_ms: [u64; 2], change: fn(&mut Config, &mut Status)) -> String {
     let mut config = repl_testing::Site::new("abc").config.clone();
     let mut reports = ["pbx-a", "pbx-b", "pbx-c"].map(|name| {
         let mut status = repl_testing::example_status();
@@ -21,9 +21,9 @@ fn waits(disks_ms: [u64; 3], acks_ms: [u64; 2], change: fn(&mut Config, &mut Rep
         for peer in &mut status.peers {
             (peer.connection, peer.membership) = (Connection::Connected, Some(Membership::Member));
         }
-        Report::from(status)
+        status
     });
-    reports[0].status.role = Role::Primary;
+    reports[0].role = Role::Primary;
     change(&mut config, &mut reports[0]);
     let measured = reports.iter().zip(disks_ms).map(|(report, ms)| {
         let mut interval = Counters {
@@ -63,23 +63,17 @@ fn the_policy_and_the_state_decide_which_copies_are_needed() {
     let with = |change| waits([1, 1, 1], [9, 500], change);
     assert_eq!(with(|c, _| c.policy.ack = Ack::All), "Link pbx-c");
     assert_eq!(
-        with(|c, r| (c.nodes[1].role, r.status.peers[0].role) = (NodeRole::Witness, Role::Witness)),
+        with(|c, r| (c.nodes[1].role, r.peers[0].role) = (NodeRole::Witness, Role::Witness)),
         "Link pbx-c"
     );
     assert_eq!(
-        with(|_, r| r.status.peers[0].connection = Connection::Connecting),
+        with(|_, r| r.peers[0].connection = Connection::Connecting),
         "Link pbx-c"
     );
+    assert_eq!(with(|_, r| r.suspended = Suspended::User), "Hold pbx-a");
+    assert_eq!(with(|_, r| r.suspended = Suspended::Quorum), "Quorum pbx-a");
     assert_eq!(
-        with(|_, r| r.status.suspended = Suspended::User),
-        "Hold pbx-a"
-    );
-    assert_eq!(
-        with(|_, r| r.status.suspended = Suspended::Quorum),
-        "Quorum pbx-a"
-    );
-    assert_eq!(
-        with(|_, r| r.status.limits.journal.used = r.limits.journal.size),
+        with(|_, r| r.limits.journal.used = r.limits.journal.size),
         "Stores pbx-a"
     );
 }

@@ -13,7 +13,7 @@ fn a_primary_asks_for_its_own_fence_only_if_two_other_voters_could_continue() {
         let mut status = status("Primary", false, "UpToDate", "Connecting", false);
         status.peers.resize(peers, status.peers[0].clone());
         let call = call(Path::new("/none"), Action::Monitor, false);
-        let outcome = call.with_partner(judge(&status, true), &Report::from(status));
+        let outcome = call.with_partner(judge(&status, true), &status);
         assert_eq!(outcome.score, score);
     }
 }

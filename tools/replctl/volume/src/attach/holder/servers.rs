@@ -14,7 +14,7 @@ use repl_base::nodes::queries::report_within;
 use repl_base::system::mutex::lock;
 use repl_cluster::admin::client::Client;
 use repl_cluster::admin::lease::{self, KnownRecord};
-use repl_cluster::admin::{Report, Role};
+use repl_cluster::admin::{Role, Status};
 use repl_cluster::config::{Config, Node, NodeRole};
 use repl_cluster::nbd_client::ExportDetails;
 use repl_cluster::nbd_client::claim::{self, OpenError};
@@ -315,7 +315,7 @@ pub(in crate::attach) fn try_remote(attachment: &Attachment, name: &str) -> Resu
         .map_err(|error| format!("nbd_listen of {name}: {error}"))
 }
 
-fn ask_status(mut client: Client) -> Option<(Client, Report)> {
+fn ask_status(mut client: Client) -> Option<(Client, Status)> {
     report_within(&mut client, TIMEOUT).map(|report| (client, report))
 }
 

@@ -7,7 +7,7 @@ use super::*;
 
 const NAMES: [&str; 3] = ["pbx-a", "pbx-b", "pbx-c"];
 
-fn healthy(name: &str) -> Report {
+fn healthy(name: &str) -> Status {
     let role = |name| {
         if name == NAMES[0] {
             Role::Primary
@@ -27,13 +27,13 @@ fn healthy(name: &str) -> Report {
     {
         (peer.name, peer.role) = (other.into(), role(other));
     }
-    let mut report = Report::from(status);
+    let mut report = status;
     report.diagnosis = Some(Diagnosis::default());
     report
 }
 
 /// Returns the screen of pbx-b.
-fn screen_as(unused: Option<Unused>, change: impl FnOnce(&mut [Report; 3])) -> String {
+fn screen_as(unused: Option<Unused>, change: impl FnOnce(&mut [Status; 3])) -> String {
     let (config, mut reports) = (config(), NAMES.map(healthy));
     change(&mut reports);
     let verdict = Judgement::new(&config, &reports.each_ref().map(|r| Some(Ok(r))));
@@ -54,7 +54,7 @@ fn screen_as(unused: Option<Unused>, change: impl FnOnce(&mut [Report; 3])) -> S
     brief(&config, &config.nodes[1], &verdict, &answers, false)
 }
 
-fn screen(change: impl FnOnce(&mut [Report; 3])) -> String {
+fn screen(change: impl FnOnce(&mut [Status; 3])) -> String {
     screen_as(None, change)
 }
 
@@ -112,8 +112,8 @@ fn a_table_replaces_its_line_when_something_in_it_is_wrong() {
         );
     }
     for text in [
-        screen(|reports| reports[2].status.volumes[0].disk_state = DiskState::Outdated),
-        screen(|reports| reports[2].status.peers[1].connection = Connection::Connecting),
+        screen(|reports| reports[2].volumes[0].disk_state = DiskState::Outdated),
+        screen(|reports| reports[2].peers[1].connection = Connection::Connecting),
     ] {
         assert!(
             text.contains("NOT CONNECTED TO") && !text.contains("(this host)"),
@@ -125,8 +125,8 @@ fn a_table_replaces_its_line_when_something_in_it_is_wrong() {
 #[test]
 fn an_ok_cluster_still_shows_the_warnings_of_its_nodes() {
     let text = screen(|reports| {
-        reports[0].status.memory_locked = Some(false);
-        reports[2].status.notice = "a certificate ends".into();
+        reports[0].memory_locked = Some(false);
+        reports[2].notice = "a certificate ends".into();
     });
     assert_contains(
         &text,
@@ -142,7 +142,7 @@ fn an_ok_cluster_still_shows_the_warnings_of_its_nodes() {
 fn an_unused_disk_has_steps_for_this_host() {
     for why in [Unused::New, Unused::Reverted] {
         let text = screen_as(Some(why), |reports| {
-            for Report { status, .. } in reports {
+            for status in reports {
                 (status.role, status.primary) = (Role::Secondary, None);
                 status.peers[0].role = Role::Secondary;
             }
