@@ -25,9 +25,15 @@ const CONTROL_GROUND: [&str; 3] = ["common", "packets", "runtime"];
 #[test]
 fn each_floor_imports_only_from_lower_ones() {
     for (dir, floors) in [("cluster", &CLUSTER[..]), ("data-path", &DATA_PATH)] {
-        let floor = |name: &str| floors.iter().position(|own| *own == name).expect(name);
+        let floor = |name: &imports::Name| {
+            let name = match (&*name[0], name.get(1).map(String::as_str)) {
+                ("manager", Some("verdict")) => "admin",
+                ("manager", Some(name)) | (name, _) => name,
+            };
+            floors.iter().position(|own| *own == name).expect(name)
+        };
         for (from, to) in &imports::of_crate(&inner(dir)) {
-            assert!(floor(&to[0]) <= floor(&from[0]), "{from:?} imports {to:?}");
+            assert!(floor(to) <= floor(from), "{from:?} imports {to:?}");
         }
     }
 }

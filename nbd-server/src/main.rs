@@ -22,10 +22,10 @@ use repl_cluster::config::{Config, Node, NodeRole};
 use repl_cluster::host;
 use repl_cluster::host::lock::{self, DataDirLock};
 use repl_cluster::host::shell::quoted;
+use repl_cluster::manager::node::software::helper;
 use repl_cluster::node::args::{Args, usage_text};
 use repl_cluster::node::listen::Listeners;
 use repl_cluster::node::sandbox::inside::likely_cause;
-use repl_cluster::node::software::helper;
 use repl_cluster::node::{mounts, running, stores};
 use repl_cluster::restart::{self, Handover, Process};
 use repl_cluster::startup::{self, FILES_MIN};
@@ -247,7 +247,7 @@ fn run_node(
     let listeners = Listeners::bind(node).map_err(Failure::failed)?;
 
     let (control_end, data_end) = channel::connect().map_err(Failure::failed)?;
-    let service_run = repl_cluster::node::service_run::path(&node.run_dir);
+    let service_run = repl_cluster::manager::node::service_run::path(&node.run_dir);
     control_end
         .data
         .send(channel::ToData::ServiceRunFile(service_run));

@@ -204,7 +204,7 @@ fn status_of_witness(config: &Config) -> Result<Status, String> {
     let (me, witness) = (&config.nodes[1], config.repl_witness().expect("a witness"));
     let client = Client::connect_remote(config, me, witness);
     match client.and_then(|mut client| client.request(&Request::Status)) {
-        Ok(Response::Status(status)) => Ok(status),
+        Ok(Response::Status(status)) => Ok(*status),
         other => Err(format!("{other:?}")),
     }
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 use integration::{BOUND, MIB, Scene, small};
 use repl_cluster::admin::client::Client;
 use repl_cluster::admin::protocol::Request;
-use repl_cluster::node::service_run;
+use repl_cluster::manager::node::service_run;
 use tempfile::TempDir;
 use tools::cluster::{Spec, exit};
 use tools::demo::workload::{Job, Pace, Stream};

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use integration::{BOUND, Network, Scene, small};
-use repl_cluster::node::service_run;
+use repl_cluster::manager::node::service_run;
 use tools::cluster::{Spec, exit};
 
 use super::idle::shell;

@@ -1,7 +1,6 @@
 //! The operating system: files, mounts, block devices, locks, sockets, programs and the clock.
 //! Nothing here knows the config.
 
-pub mod account;
 pub mod alarms;
 pub mod atomic_file;
 pub mod child;
@@ -16,14 +15,11 @@ pub mod path_watch;
 pub mod program;
 pub mod runner;
 pub mod send_queues;
-pub mod service_units;
-pub mod settings;
 pub mod shell;
 pub(crate) mod small_file;
 pub mod threads;
 pub mod ticks;
 pub mod unit_properties;
-pub mod units;
 pub mod unix;
 pub mod waiting;
 pub mod worker;

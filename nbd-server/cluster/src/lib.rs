@@ -13,6 +13,7 @@ pub mod config;
 #[cfg(test)]
 mod fixtures;
 pub mod host;
+pub mod manager;
 pub mod nbd_client;
 pub mod node;
 pub mod restart;

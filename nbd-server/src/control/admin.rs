@@ -14,10 +14,10 @@ use nix::unistd::geteuid;
 use repl_cluster::admin::facts::Facts;
 use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::admin::repeats::Codec;
-use repl_cluster::admin::service::{ServiceRequest, ServiceView};
 use repl_cluster::admin::{AdminError, ExitCode, LineBuffer, Status, changes, timestamp};
 use repl_cluster::host::waiting::{Ticket, WaitingRoom};
 use repl_cluster::host::{clock, ticks};
+use repl_cluster::manager::admin::service::{ServiceRequest, ServiceView};
 use tokio::sync::watch;
 
 use crate::control::common::Context;
@@ -396,7 +396,7 @@ mod tests {
 
     #[test]
     fn only_data_nodes_move_the_service_and_only_this_host_reports_on_it() {
-        use repl_cluster::admin::service::{Move, ServiceReport};
+        use repl_cluster::manager::admin::service::{Move, ServiceReport};
 
         let planned = || Move::new("b", 1);
         for (request, origins) in [

@@ -35,17 +35,17 @@ use super::fencing::Fencing;
 use super::holds::Holds;
 use super::metrics::Metrics;
 use super::observers::Observers;
-use super::outages::Outages;
 use super::peers::Peers;
 use super::points::Points;
 use super::restart::Restarts;
 use super::scrub::Scrub;
 use super::selffence::{Order, SelfFence, Watchdog};
-use super::service::Service;
 use super::sockets::{Door, Sockets};
 use super::space::Space;
 use super::status::StatusBuilder;
 use super::{checks, events, notify, runtime, store_changes};
+use crate::control::manager::outages::Outages;
+use crate::control::manager::service::Service;
 use repl_cluster::node::listen::Listeners;
 
 /// How long the daemon waits for a clean stop before it exits anyway.

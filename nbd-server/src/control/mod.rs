@@ -23,8 +23,7 @@
 //! | `backups` | the results of backups |
 //! | `fencing` | the fence-peer handler |
 //! | `selffence` | disconnects clients and starves the watchdog without a lease |
-//! | `service` | the `[failover]` service and planned moves |
-//! | `outages` | records each outage of that service once |
+//! | `manager` | only for a service: relays its state and planned moves, and records each outage once |
 //! | `observers` | the facts of this host |
 //! | `cluster` | the peers' reports and facts, and the verdict on all nodes |
 //! | `status` | builds the status |
@@ -51,10 +50,10 @@ mod events;
 mod fencing;
 mod holds;
 mod last_term;
+mod manager;
 mod metrics;
 mod notify;
 mod observers;
-mod outages;
 pub mod packets;
 mod peers;
 mod points;
@@ -62,7 +61,6 @@ mod restart;
 pub mod runtime;
 mod scrub;
 mod selffence;
-mod service;
 mod sockets;
 mod space;
 mod status;

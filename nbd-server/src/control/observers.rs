@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use repl_cluster::admin::facts::{Facts, Seen};
-use repl_cluster::admin::service::ServiceReport;
 use repl_cluster::config::NodeRole;
 use repl_cluster::host::threads::lock;
 use repl_cluster::host::ticks::tick;
+use repl_cluster::manager::admin::service::ServiceReport;
 use repl_cluster::node::observers::{self, NOT_YET, Observer};
 
 use crate::control::common::Context;

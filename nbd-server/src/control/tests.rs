@@ -439,7 +439,7 @@ fn news_come_at_once_then_at_a_change_or_at_the_limit() {
 
 fn follow_news(omits_repeats: bool) {
     use repl_cluster::admin::protocol::{Request, Response};
-    use repl_cluster::admin::service::ServiceRequest;
+    use repl_cluster::manager::admin::service::ServiceRequest;
     let dir = TempDir::new().unwrap();
     let daemon = Daemon::start(&config(&dir, 2), 0);
     let mut client = daemon.client();

@@ -11,8 +11,8 @@ use repl_base::system::systemd;
 use repl_base::system::tree::cannot;
 use repl_cluster::admin::facts::pacemaker::TIME_LIMIT;
 use repl_cluster::admin::problem::Problem;
-use repl_cluster::config::service::VirtualAddress;
 use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::manager::config::service::VirtualAddress;
 use repl_cluster::node::needs::lacking;
 
 use crate::cibadmin::Cib;

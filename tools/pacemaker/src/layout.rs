@@ -3,7 +3,7 @@
 mod cluster;
 mod extension;
 
-use repl_cluster::config::service::VirtualAddress;
+use repl_cluster::manager::config::service::VirtualAddress;
 
 use crate::build::{self, primitive, set, settings};
 use crate::cib::{self, META};

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use repl_cluster::admin::Code;
 use repl_cluster::admin::problem::Problem;
-use repl_cluster::config::service::{ServiceConfig, VolumeMount};
+use repl_cluster::manager::config::service::{ServiceConfig, VolumeMount};
 
 use crate::graph::Graph;
 use crate::rules::{self, commands, ties};

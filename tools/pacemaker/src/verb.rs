@@ -13,8 +13,8 @@ use repl_base::system::programs::{ask, is_in_path, poll, require};
 use repl_base::system::systemd::{self, Property};
 use repl_base::ui::output::print;
 use repl_cluster::admin::facts::pacemaker::TIME_LIMIT;
-use repl_cluster::config::service::VirtualAddress;
 use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::manager::config::service::VirtualAddress;
 use repl_volume::attach;
 
 use crate::cibadmin::Cib;

@@ -8,8 +8,8 @@ use repl_base::system::systemd::Property::{
     self, ActiveState, LoadState, StateChangeTimestampMonotonic, SubState,
 };
 use repl_base::system::systemd::{self, Properties};
-use repl_cluster::config::service::full_unit_name;
 use repl_cluster::config::{Config, Node, NodeRole, WebControl, WebService};
+use repl_cluster::manager::config::service::full_unit_name;
 
 use super::command::{OUTPUT_BYTES_MAX, Said, run, shell, shortened};
 use super::facts::{Action, Service, State, Table};

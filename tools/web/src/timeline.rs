@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use repl_cluster::admin::impairment::is_planned_outage;
 use repl_cluster::admin::{
     DiskState, Event, EventKind, EventObject, Health, Replication, Role, Suspended,
 };
+use repl_cluster::manager::admin::impairment::is_planned_outage;
 use serde_json::Value;
 
 use super::command::shortened;

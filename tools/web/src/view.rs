@@ -39,11 +39,6 @@ fn report(info: &NodeInfo) -> Option<&Status> {
     info.disk.as_ref()?.as_deref().ok()
 }
 
-/// Returns the status in that report.
-fn status(info: &NodeInfo) -> Option<&Status> {
-    report(info)
-}
-
 /// Returns the reports of the nodes that answered.
 fn reports(infos: &[NodeInfo]) -> impl Iterator<Item = &Status> {
     infos.iter().filter_map(report)
@@ -61,7 +56,7 @@ fn judge(board: &Board, infos: &[NodeInfo]) -> Option<Judgement> {
 
 /// Returns the Primary's status.
 fn primary(infos: &[NodeInfo]) -> Option<&Status> {
-    primary_among(infos.iter().filter_map(status), |status| status)
+    primary_among(infos.iter().filter_map(report), |status| status)
 }
 
 /// Renders a UTC timestamp. The script converts it to the browser's time zone.

@@ -2,8 +2,8 @@
 
 use repl_cluster::admin::client::Client as Admin;
 use repl_cluster::admin::protocol::{Request, Response};
-use repl_cluster::admin::service::{Move, ServiceRequest};
 use repl_cluster::config::Config;
+use repl_cluster::manager::admin::service::{Move, ServiceRequest};
 
 use super::*;
 

@@ -11,11 +11,9 @@ pub mod backups;
 pub mod faults;
 pub mod load;
 pub mod mounts;
-pub mod networks;
 pub mod page;
 pub mod paths;
 pub(crate) mod points;
-pub mod provider;
 pub mod rewinds;
 #[cfg(test)]
 mod tests;

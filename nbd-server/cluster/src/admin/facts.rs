@@ -1,7 +1,6 @@
 //! The facts about one host that mean something only beside those of another, such as the checksum
 //! of `odbc.ini`. `node/observers` collects them, and `verdict/rules` compares them.
 
-pub mod containers;
 pub mod needs;
 pub mod pacemaker;
 pub mod topics;

@@ -9,12 +9,12 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::line::bounded_line;
-use super::offer::Drills;
-use super::placement::{Reach, Route};
 use super::remount::Remount;
-use super::service::{Phase, ServiceView};
 use super::verdict::texts::Notice;
 use super::{Advice, Code, Health, Status};
+use crate::manager::admin::offer::Drills;
+use crate::manager::admin::placement::{Reach, Route};
+use crate::manager::admin::service::{Phase, ServiceView};
 
 /// The most findings in a report. With the limits below, a report always fits into one line.
 const FINDINGS_MAX: usize = 12;
@@ -239,7 +239,7 @@ pub struct ServiceState {
     /// Whether the server has stored its calls for a failover; null unless FreeSWITCH runs here.
     pub recovers_calls: Option<bool>,
     /// How many of the present calls would return after a failover; null unless they are stored.
-    pub returning_calls: Option<super::service::CallShare>,
+    pub returning_calls: Option<crate::manager::admin::service::CallShare>,
     /// Whether the gateway has stopped answering this host.
     pub gateway_lost: bool,
     /// The networks beside that of the phones that this host does not reach.

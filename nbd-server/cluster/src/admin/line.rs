@@ -53,7 +53,7 @@ impl LineBuffer {
 /// The longest text or remedy, in bytes.
 pub(super) const TEXT_BYTES_MAX: usize = 512;
 /// The most JSON in one fact, in bytes. That is room for about 200 paths.
-pub(super) const FACT_BYTES_MAX: usize = 12 << 10;
+pub(crate) const FACT_BYTES_MAX: usize = 12 << 10;
 
 /// Returns a text as one line of at most [`TEXT_BYTES_MAX`].
 pub fn bounded_line(text: &str) -> String {

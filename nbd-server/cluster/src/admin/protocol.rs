@@ -8,11 +8,12 @@ use serde::{Deserialize, Serialize};
 use super::activity::{Counters, Minute};
 use super::adjusted::Line;
 use super::facts::Facts;
-use super::inventory::{Inventory, Query};
 use super::points::{Closest, Offer, Wanted};
 use super::room::{Need, Outlook};
 use super::votes::Decision;
-use super::{AdminError, Event, ExitCode, Finding, Status, service};
+use super::{AdminError, Event, ExitCode, Finding, Status};
+use crate::manager::admin::inventory::{Inventory, Query};
+use crate::manager::admin::service;
 
 /// A request, in the form in which it travels over the socket.
 ///

@@ -59,7 +59,7 @@ pub(super) fn unmount(host: &str, command: String) -> Advice {
 }
 
 /// Shows the end of the log of `units`, which are joined by ` -u `.
-pub(super) fn log_of(host: &str, text: &str, units: &str) -> Advice {
+pub(crate) fn log_of(host: &str, text: &str, units: &str) -> Advice {
     Advice::run(
         host,
         text,

@@ -150,7 +150,7 @@ impl Codec {
 mod tests {
     use super::*;
 
-    use crate::admin::service::ServiceView;
+    use crate::manager::admin::service::ServiceView;
 
     #[derive(Default)]
     struct Pair {

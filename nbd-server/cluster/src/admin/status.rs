@@ -8,13 +8,13 @@ use super::facts::{Facts, Topic};
 use super::file_system::FileSystem;
 use super::finding::{Finding, ServiceState, UnlistedNode};
 use super::paths::PathStatus;
-use super::service::Phase;
 use super::undo::UndoStatus;
 use super::votes::Votes;
 use super::{Code, Diagnosis};
 use super::{
     Connection, DiskState, Health, Membership, Replication, Role, Suspended, VerifyStatus,
 };
+use crate::manager::admin::service::Phase;
 
 /// A node's view of the resource. Every key is always present, and null if its value is unknown.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]

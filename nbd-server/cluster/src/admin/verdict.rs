@@ -16,11 +16,9 @@
 //! - [`texts`] takes apart the texts of a status.
 
 mod causes;
-mod cluster_view;
+pub(crate) mod cluster_view;
 pub mod fitness;
-mod harm;
-mod interruption;
-mod moving;
+pub(crate) mod harm;
 mod notices;
 mod outage;
 mod pacemaker;
@@ -45,6 +43,7 @@ use super::facts::pacemaker::View;
 use super::remount::Remount;
 use super::{AdminError, Advice, Code, Finding, Health, Severity, Silence, Status};
 use crate::config::Config;
+use crate::manager::verdict::moving;
 use cluster_view::{ClusterView, Service};
 use harm::{Answer, Harm};
 use redundancy::Redundancy;
@@ -67,9 +66,9 @@ pub struct Cause {
     /// The steps, in order. Empty if the repair of another cause has to come first.
     pub advice: Vec<Advice>,
     #[serde(skip)]
-    urgency: Urgency,
+    pub(crate) urgency: Urgency,
     #[serde(skip)]
-    harm: Harm,
+    pub(crate) harm: Harm,
     #[serde(skip)]
     quoted_silence: Option<String>,
     #[serde(skip)]
@@ -79,7 +78,7 @@ pub struct Cause {
     state: String,
     /// The remedy as one text, if the cause comes from a finding or a rule.
     #[serde(skip)]
-    remedy: String,
+    pub(crate) remedy: String,
     /// The config keys whose difference this cause explains.
     #[serde(skip)]
     keys: &'static [&'static str],
@@ -87,7 +86,7 @@ pub struct Cause {
 
 /// The order of the causes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Urgency {
+pub(crate) enum Urgency {
     /// The host that the plan has chosen needs this repair before its promotion.
     Prerequisite,
     /// Data is being lost, or one command brings the service back.
@@ -113,7 +112,12 @@ enum Urgency {
 }
 
 impl Cause {
-    fn new(code: Code, node: Option<&str>, urgency: Urgency, text: impl Into<String>) -> Self {
+    pub(crate) fn new(
+        code: Code,
+        node: Option<&str>,
+        urgency: Urgency,
+        text: impl Into<String>,
+    ) -> Self {
         Self {
             code: code.name().to_owned(),
             node: node.map(str::to_owned),
@@ -129,7 +133,7 @@ impl Cause {
         }
     }
 
-    fn rated(node: &str, finding: &Finding, harm: Harm) -> Self {
+    pub(crate) fn rated(node: &str, finding: &Finding, harm: Harm) -> Self {
         let urgency = match finding.severity {
             Severity::Notice => Urgency::Notice,
             _ => Urgency::Fault,
@@ -184,7 +188,7 @@ impl Cause {
         self.quoted_silence.as_deref() == Some(node)
     }
 
-    fn with(mut self, advice: impl IntoIterator<Item = Advice>) -> Self {
+    pub(crate) fn with(mut self, advice: impl IntoIterator<Item = Advice>) -> Self {
         self.advice.extend(advice);
         self
     }

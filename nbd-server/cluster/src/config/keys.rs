@@ -528,7 +528,7 @@ const PROVIDER: Key = Key {
     unset: NONE,
 };
 
-pub(super) const SERVICE: Section = Section {
+pub(crate) const SERVICE: Section = Section {
     header: "[service]",
     about: "The parts of a service that `replctl auto-failover` sets up on the Primary. \
             `replctl protect` writes this table. It implies `[failover]`, and excludes `unit` \
@@ -659,7 +659,7 @@ pub(super) const SERVICE: Section = Section {
     ],
 };
 
-pub(super) const FAILOVER: Section = Section {
+pub(crate) const FAILOVER: Section = Section {
     header: "[failover]",
     about: "The service that `replctl auto-failover` keeps running on the Primary. Set either \
             `unit` or `command`, unless the config has `[service]`. After a change, run \

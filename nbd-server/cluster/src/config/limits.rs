@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 
 /// The valid values of a key in milliseconds, and its default.
 #[derive(Debug)]
-pub(super) struct Time {
+pub(crate) struct Time {
     pub(super) range: RangeInclusive<u32>,
-    pub(super) default: u32,
+    pub(crate) default: u32,
 }
 
 const fn time(range: RangeInclusive<u32>, default: u32) -> Time {
@@ -14,10 +14,10 @@ const fn time(range: RangeInclusive<u32>, default: u32) -> Time {
 }
 
 pub(super) const DISCONNECT_CLIENTS: Time = time(super::DISCONNECT_CLIENTS_AFTER_MS_RANGE, 0);
-pub(super) const START_DELAY: Time = time(0..=600_000, 0);
-pub(super) const STOP_TIMEOUT: Time = time(100..=3_600_000, 60_000);
+pub(crate) const START_DELAY: Time = time(0..=600_000, 0);
+pub(crate) const STOP_TIMEOUT: Time = time(100..=3_600_000, 60_000);
 /// Without the key, the wait has no limit.
-pub(super) const NETWORK_MOVE_WAIT: Time = time(0..=86_400_000, 0);
+pub(crate) const NETWORK_MOVE_WAIT: Time = time(0..=86_400_000, 0);
 pub(super) const HANDLER_TIMEOUT: Time = time(1000..=3_600_000, 120_000);
 pub(super) const WATCHDOG_AFTER: Time = time(0..=3_600_000, 5000);
 /// A successful restart or failover is over within the default, so it is not reported.

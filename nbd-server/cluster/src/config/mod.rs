@@ -10,7 +10,6 @@ pub mod backup;
 pub mod compare;
 pub mod edits;
 mod error;
-mod failover;
 mod fencing;
 pub mod history;
 pub mod keys;
@@ -18,12 +17,10 @@ pub mod limits;
 mod notify;
 mod parse;
 pub mod programs;
-pub mod provider;
 mod replica;
 mod scrub;
 pub(crate) mod section;
-pub mod service;
-mod table;
+pub(crate) mod table;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -31,10 +28,13 @@ mod tls;
 pub mod undo;
 mod web;
 
+use crate::manager::config::provider::Provider;
+use crate::manager::config::service::ServiceConfig;
+
+pub use crate::manager::config::failover::{Failover, Service};
 pub use adjust::Adjustment;
 pub use data_path::host::size;
 pub use error::{ConfigError, Refusal};
-pub use failover::{Failover, Service};
 pub use fencing::{FencePeer, Watchdog};
 pub use notify::Notify;
 pub use scrub::Scrub;
@@ -122,9 +122,9 @@ pub struct Config {
     /// The `[failover]` table: the service that runs on the Primary without a cluster manager.
     pub failover: Option<Failover>,
     /// The `[service]` table, which implies `failover`.
-    pub service: Option<service::ServiceConfig>,
+    pub service: Option<ServiceConfig>,
     /// The `provider` of `[failover]`.
-    pub failover_provider: Option<provider::Provider>,
+    pub failover_provider: Option<Provider>,
     /// The `[web]` table: the web page that shows and controls the cluster.
     pub web: Option<Web>,
     /// The `[tls]` table.

@@ -73,20 +73,20 @@ fn config(file: &Path, text: &str) -> Result<Config> {
     let web = super::web::web(&root, &mut nodes)?;
     let volumes: Vec<_> = volumes.into_iter().map(|located| located.value).collect();
     super::backup::backup(&root, &mut nodes, &volumes)?;
-    let service = super::service::service(&root, file, &nodes, &volumes)?;
+    let service = crate::manager::config::service::service(&root, file, &nodes, &volumes)?;
     let failover = match service {
-        Some(_) => Some(super::failover::implied(&root, &resource)?),
-        None => super::failover::failover(&root)?,
+        Some(_) => Some(crate::manager::config::failover::implied(&root, &resource)?),
+        None => crate::manager::config::failover::failover(&root)?,
     };
     let sets = |table: &'static str, key| {
         let found = root.section(table, "a table");
         found.is_ok_and(|table| table.is_some_and(|table| table.get(key).is_some()))
     };
     if sets("failover", "unit") && !sets("policy", "disconnect_clients_after_ms") {
-        policy.disconnect_clients_after_ms = super::failover::UNIT_DISCONNECT_MS;
+        policy.disconnect_clients_after_ms = crate::manager::config::failover::UNIT_DISCONNECT_MS;
     }
     Ok(Config {
-        failover_provider: super::provider::of_failover(&root, &nodes)?,
+        failover_provider: crate::manager::config::provider::of_failover(&root, &nodes)?,
         file: file.to_owned(),
         resource,
         nodes,

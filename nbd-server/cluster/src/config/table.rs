@@ -12,34 +12,37 @@ use super::keys::Section;
 use super::limits::Time;
 use super::{BLOCK_BYTES, NAME_BYTES_MAX, Refusal, VOLUME_BYTES_MAX, size};
 
+/// The most entries of one list.
+pub(crate) const ENTRIES_MAX: usize = 64;
+
 /// A config error and its line.
-pub(super) struct Refused {
-    pub(super) line: usize,
-    pub(super) refusal: Box<Refusal>,
+pub(crate) struct Refused {
+    pub(crate) line: usize,
+    pub(crate) refusal: Box<Refusal>,
 }
 
-pub(super) type Result<T> = std::result::Result<T, Refused>;
+pub(crate) type Result<T> = std::result::Result<T, Refused>;
 
 /// A value and its byte range in the file.
-pub(super) struct Located<T> {
-    pub(super) value: T,
-    pub(super) span: Range<usize>,
+pub(crate) struct Located<T> {
+    pub(crate) value: T,
+    pub(crate) span: Range<usize>,
 }
 
 /// A TOML table, with the file's text and the table's name for error messages.
-pub(super) struct Table<'t> {
-    pub(super) text: &'t str,
-    pub(super) place: &'static str,
-    pub(super) span: Range<usize>,
-    pub(super) table: &'t DeTable<'t>,
+pub(crate) struct Table<'t> {
+    pub(crate) text: &'t str,
+    pub(crate) place: &'static str,
+    pub(crate) span: Range<usize>,
+    pub(crate) table: &'t DeTable<'t>,
 }
 
 impl<'t> Table<'t> {
-    pub(super) fn line(&self, span: &Range<usize>) -> usize {
+    pub(crate) fn line(&self, span: &Range<usize>) -> usize {
         line_of(self.text, span.start)
     }
 
-    pub(super) fn refuse<T>(&self, span: &Range<usize>, refusal: Refusal) -> Result<T> {
+    pub(crate) fn refuse<T>(&self, span: &Range<usize>, refusal: Refusal) -> Result<T> {
         Err(Refused {
             line: line_of(self.text, span.start),
             refusal: Box::new(refusal),
@@ -47,7 +50,7 @@ impl<'t> Table<'t> {
     }
 
     /// Refuses every key that `section` does not have.
-    pub(super) fn reject_unknown_keys(&self, section: &Section) -> Result<()> {
+    pub(crate) fn reject_unknown_keys(&self, section: &Section) -> Result<()> {
         let known = section.names();
         // The map is sorted by name, but the error should name the first unknown key in the file.
         let unknown = self
@@ -82,11 +85,11 @@ impl<'t> Table<'t> {
         )
     }
 
-    pub(super) fn get(&self, key: &str) -> Option<&'t Spanned<DeValue<'t>>> {
+    pub(crate) fn get(&self, key: &str) -> Option<&'t Spanned<DeValue<'t>>> {
         self.table.get(key)
     }
 
-    pub(super) fn missing<T>(&self, key: &'static str, example: &'static str) -> Result<T> {
+    pub(crate) fn missing<T>(&self, key: &'static str, example: &'static str) -> Result<T> {
         self.refuse(
             &self.span,
             Refusal::Missing {
@@ -97,7 +100,7 @@ impl<'t> Table<'t> {
         )
     }
 
-    pub(super) fn wrong_type<T>(
+    pub(crate) fn wrong_type<T>(
         &self,
         key: &'static str,
         value: &Spanned<DeValue<'_>>,
@@ -122,7 +125,7 @@ impl<'t> Table<'t> {
         )
     }
 
-    pub(super) fn opt_text(
+    pub(crate) fn opt_text(
         &self,
         key: &'static str,
         example: &'static str,
@@ -132,7 +135,7 @@ impl<'t> Table<'t> {
     }
 
     /// Reads a string that `parse` must accept. `known` describes the accepted ones.
-    pub(super) fn opt_word<T>(
+    pub(crate) fn opt_word<T>(
         &self,
         key: &'static str,
         known: &'static str,
@@ -145,7 +148,7 @@ impl<'t> Table<'t> {
     }
 
     /// Like [`Self::opt_word`], for a list of words with their meanings. The first is the default.
-    pub(super) fn choice<T: Copy>(
+    pub(crate) fn choice<T: Copy>(
         &self,
         key: &'static str,
         known: &'static str,
@@ -155,7 +158,7 @@ impl<'t> Table<'t> {
         Ok(self.opt_word(key, known, find)?.unwrap_or(all[0].1))
     }
 
-    pub(super) fn unknown<T>(
+    pub(crate) fn unknown<T>(
         &self,
         key: &'static str,
         text: &Located<impl ToString>,
@@ -166,7 +169,7 @@ impl<'t> Table<'t> {
     }
 
     /// Reads the value of `key`, or one element of it, as a string.
-    pub(super) fn string(
+    pub(crate) fn string(
         &self,
         key: &'static str,
         value: &'t Spanned<DeValue<'t>>,
@@ -181,7 +184,7 @@ impl<'t> Table<'t> {
         }
     }
 
-    pub(super) fn text(
+    pub(crate) fn text(
         &self,
         key: &'static str,
         example: &'static str,
@@ -192,7 +195,7 @@ impl<'t> Table<'t> {
         }
     }
 
-    pub(super) fn name(
+    pub(crate) fn name(
         &self,
         key: &'static str,
         example: &'static str,
@@ -205,7 +208,7 @@ impl<'t> Table<'t> {
         Ok((name.value.to_owned(), name.span))
     }
 
-    pub(super) fn opt_integer(
+    pub(crate) fn opt_integer(
         &self,
         key: &'static str,
         example: &'static str,
@@ -225,7 +228,7 @@ impl<'t> Table<'t> {
         }
     }
 
-    pub(super) fn opt_bool(
+    pub(crate) fn opt_bool(
         &self,
         key: &'static str,
         example: &'static str,
@@ -239,7 +242,7 @@ impl<'t> Table<'t> {
         }
     }
 
-    pub(super) fn opt_size(
+    pub(crate) fn opt_size(
         &self,
         key: &'static str,
         example: &'static str,
@@ -271,7 +274,7 @@ impl<'t> Table<'t> {
         }
     }
 
-    pub(super) fn size(&self, key: &'static str, example: &'static str) -> Result<Located<u64>> {
+    pub(crate) fn size(&self, key: &'static str, example: &'static str) -> Result<Located<u64>> {
         match self.opt_size(key, example)? {
             Some(size) => Ok(size),
             None => self.missing(key, example),
@@ -280,7 +283,7 @@ impl<'t> Table<'t> {
 
     /// Returns the nested table `key`, if present. `example` must have the form "a table \[key\]";
     /// its last word names the table in errors.
-    pub(super) fn section(
+    pub(crate) fn section(
         &self,
         key: &'static str,
         example: &'static str,
@@ -310,7 +313,7 @@ impl<'t> Table<'t> {
     }
 
     /// Returns the `[[key]]` tables. Fails if there is none.
-    pub(super) fn tables(&self, key: &'static str, place: &'static str) -> Result<Vec<Table<'t>>> {
+    pub(crate) fn tables(&self, key: &'static str, place: &'static str) -> Result<Vec<Table<'t>>> {
         let end = self.text.len()..self.text.len();
         let Some(value) = self.get(key) else {
             return self.refuse(&end, Refusal::None { what: key });
@@ -325,13 +328,13 @@ impl<'t> Table<'t> {
         array.iter().map(nested).collect()
     }
 
-    pub(super) fn opt_address(&self, key: &'static str) -> Result<Option<Located<SocketAddr>>> {
+    pub(crate) fn opt_address(&self, key: &'static str) -> Result<Option<Located<SocketAddr>>> {
         let text = self.opt_text(key, "an address such as \"10.0.0.1:7789\"")?;
         text.map(|text| self.address(key, text)).transpose()
     }
 
     /// Reads the value of `key`, or one element of it, as an IP address with a port.
-    pub(super) fn address(
+    pub(crate) fn address(
         &self,
         key: &'static str,
         text: Located<&str>,
@@ -350,7 +353,7 @@ impl<'t> Table<'t> {
     }
 
     /// Reads a number that `is_valid`. `refusal` gets any other one.
-    pub(super) fn opt_number(
+    pub(crate) fn opt_number(
         &self,
         key: &'static str,
         example: &'static str,
@@ -367,7 +370,7 @@ impl<'t> Table<'t> {
     }
 
     /// Reads a duration in milliseconds.
-    pub(super) fn milliseconds(
+    pub(crate) fn milliseconds(
         &self,
         key: &'static str,
         example: &'static str,
@@ -385,7 +388,7 @@ impl<'t> Table<'t> {
     }
 
     /// Reads a required absolute path that is the same on every node.
-    pub(super) fn required_path(
+    pub(crate) fn required_path(
         &self,
         key: &'static str,
         example: &'static str,
@@ -394,7 +397,7 @@ impl<'t> Table<'t> {
     }
 
     /// Validates an absolute path that is the same on every node.
-    pub(super) fn path(&self, key: &'static str, located: &Located<&str>) -> Result<PathBuf> {
+    pub(crate) fn path(&self, key: &'static str, located: &Located<&str>) -> Result<PathBuf> {
         if located.value.starts_with('/') && !located.value.contains('\0') {
             return Ok(PathBuf::from(located.value));
         }
@@ -403,7 +406,7 @@ impl<'t> Table<'t> {
     }
 
     /// Validates a path that may contain `%n`, and returns it unexpanded.
-    pub(super) fn opt_expandable(
+    pub(crate) fn opt_expandable(
         &self,
         key: &'static str,
         example: &'static str,
@@ -417,7 +420,7 @@ impl<'t> Table<'t> {
     }
 
     /// Replaces `%n` with the node's name, and checks that the result is an absolute path.
-    pub(super) fn expand(
+    pub(crate) fn expand(
         &self,
         key: &'static str,
         located: &Located<&str>,
@@ -432,10 +435,32 @@ impl<'t> Table<'t> {
             Some(path) => Ok(PathBuf::from(path)),
         }
     }
+
+    /// Reads a list of strings. A single string is a list of one.
+    pub(crate) fn list(
+        &self,
+        key: &'static str,
+        value: Option<&'t Spanned<DeValue<'t>>>,
+        example: &'static str,
+    ) -> Result<Vec<Located<&'t str>>> {
+        let values: Vec<_> = match value.map(Spanned::get_ref) {
+            Some(DeValue::Array(values)) => values.iter().collect(),
+            _ => value.into_iter().collect(),
+        };
+        if let Some(extra) = values.get(ENTRIES_MAX) {
+            let text = format!(
+                "{key} has {} entries; the limit is {ENTRIES_MAX}",
+                values.len()
+            );
+            return self.refuse(&extra.span(), Refusal::Service(text));
+        }
+        let string = |value| self.string(key, value, example);
+        values.into_iter().map(string).collect()
+    }
 }
 
 /// Replaces `%n` with the node's name and `%%` with `%`. Returns `None` for any other use of `%`.
-pub(super) fn expanded(text: &str, node: &str) -> Option<String> {
+pub(crate) fn expanded(text: &str, node: &str) -> Option<String> {
     let mut out = String::new();
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
@@ -459,7 +484,7 @@ pub fn is_name(name: &str) -> bool {
 }
 
 /// Returns the line of a byte offset, counted from 1.
-pub(super) fn line_of(text: &str, at: usize) -> usize {
+pub(crate) fn line_of(text: &str, at: usize) -> usize {
     let end = at.min(text.len());
     let lines = 1 + text.as_bytes()[..end]
         .iter()

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use toml::de::DeValue;
 
-use super::failover::is_unit;
 use super::table::{Result, Table, expanded, is_name};
 use super::{Node, Refusal, keys};
 use crate::host::net::collide;
+use crate::manager::config::failover::is_unit;
 
 /// The maximum number of services on the page.
 const SERVICES_MAX: usize = 32;

@@ -8,19 +8,20 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::attached::observe_used;
-use super::software::{List, Question, helper};
-use super::{needs, pacemaker, protection, room};
-use crate::admin::facts::containers::{self, Containers};
+use super::{needs, pacemaker, room};
 use crate::admin::facts::pacemaker::{NoView, View};
 use crate::admin::facts::topics::{self, ConfigFile, Loaded, Supervisor};
 use crate::admin::facts::{self, Facts, Seen, Topic, encode};
-use crate::admin::service::ServiceReport;
 use crate::config::history::History;
-use crate::config::service::ServiceConfig;
 use crate::config::{Config, Node, compare};
 use crate::host::memo::Memo;
 use crate::host::threads::lock;
 use crate::host::{bounded, mount_table};
+use crate::manager::admin::containers::{self, Containers};
+use crate::manager::admin::service::ServiceReport;
+use crate::manager::config::service::ServiceConfig;
+use crate::manager::node::protection;
+use crate::manager::node::software::{List, Question, helper};
 
 /// The directory in which `systemctl enable` puts our units.
 const ENABLED_DIR: &str = "/etc/systemd/system/multi-user.target.wants";

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use repl_cluster::node::protection;
+use repl_cluster::manager::node::protection;
 
 use super::unknown::keeping_last;
 use crate::control::common::Probes;

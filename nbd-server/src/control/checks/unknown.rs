@@ -22,7 +22,7 @@ pub(super) fn keeping_last(
 mod tests {
     use super::*;
     use repl_cluster::admin::Code;
-    use repl_cluster::node::protection::{record_path, unfinished};
+    use repl_cluster::manager::node::protection::{record_path, unfinished};
 
     #[test]
     fn a_damaged_record_ends_no_finding_but_a_removed_one_does() {

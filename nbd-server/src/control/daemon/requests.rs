@@ -7,14 +7,14 @@ use data_path::channel::Taking;
 use repl_cluster::admin::adjusted::{self, Line};
 use repl_cluster::admin::facts::Facts;
 use repl_cluster::admin::facts::topics::LAST_MOUNTS;
-use repl_cluster::admin::files::{summary_path, text_part};
-use repl_cluster::admin::offer::record_path;
 use repl_cluster::admin::partner::Partner;
 use repl_cluster::admin::protocol::{Request, Response};
-use repl_cluster::admin::service::{ServiceRequest, ServiceView};
 use repl_cluster::admin::{AdminError, ExitCode, Status};
 use repl_cluster::config::{Config, Node};
-use repl_cluster::node::protection;
+use repl_cluster::manager::admin::files::{summary_path, text_part};
+use repl_cluster::manager::admin::offer::record_path;
+use repl_cluster::manager::admin::service::{ServiceRequest, ServiceView};
+use repl_cluster::manager::node::protection;
 use replicator::io::AdminCommand;
 
 use super::Daemon;

@@ -49,7 +49,7 @@ fn a_finding_reaches_other_hosts_until_it_is_cleared_or_expires() {
 #[test]
 fn a_renewed_report_shows_each_step_of_protect_at_once() {
     use repl_cluster::admin::feed::{self, Look};
-    use repl_cluster::node::protection::{lock_path, record_path};
+    use repl_cluster::manager::node::protection::{lock_path, record_path};
 
     let dir = TempDir::new().unwrap();
     let config = config(&dir, 2);

@@ -8,10 +8,10 @@ use repl_base::Failure;
 use repl_base::nodes::idle::IdleWait;
 use repl_base::system::{step, systemd};
 use repl_cluster::admin::Role;
-use repl_cluster::admin::placement::{Attachments, Orders};
 use repl_cluster::admin::protocol::Request;
-use repl_cluster::admin::service::ServiceView;
 use repl_cluster::config::{Config, Failover, Node, Service};
+use repl_cluster::manager::admin::placement::{Attachments, Orders};
+use repl_cluster::manager::admin::service::ServiceView;
 use repl_service::{Clock, say};
 use supervisor::{Action, Cleanup, Kind, Moment, Observation, Run, Settings, Supervisor};
 

@@ -10,9 +10,9 @@ use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, setsockopt, socket, sockopt,
 };
 use repl_base::system::{shortage, step};
-use repl_cluster::admin::placement::{Attachments, Reach};
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::host::ticks;
+use repl_cluster::manager::admin::placement::{Attachments, Reach};
+use repl_cluster::manager::config::service::ServiceConfig;
 use zerocopy::network_endian::{U16, U32};
 
 use super::wake::Latest;

@@ -5,10 +5,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use repl_base::system::step;
-use repl_cluster::admin::offer::Task;
-use repl_cluster::admin::placement::Attachments;
-use repl_cluster::admin::service::ServiceReport;
 use repl_cluster::config::{Config, Failover, Node};
+use repl_cluster::manager::admin::offer::Task;
+use repl_cluster::manager::admin::placement::Attachments;
+use repl_cluster::manager::admin::service::ServiceReport;
 use repl_service::Clock;
 use supervisor::{Action, End, Exposure, Moment, ObservedService, Run};
 

@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use repl_base::nodes::queries::{has_current_disks, is_data_node};
-use repl_cluster::admin::service::{self, ServiceView};
 use repl_cluster::admin::verdict::fitness;
-use repl_cluster::admin::{
-    Connection, DiskState, Membership, PeerStatus, Role, Status, Suspended, offer, placement,
-};
+use repl_cluster::admin::{Connection, DiskState, Membership, PeerStatus, Role, Status, Suspended};
 use repl_cluster::config::{Config, Node};
+use repl_cluster::manager::admin::service::{self, ServiceView};
+use repl_cluster::manager::admin::{offer, placement};
 use repl_service::Clock;
 use repl_service::pidfd::Process;
 use supervisor::{

@@ -11,10 +11,10 @@ use repl_base::system::mutex::lock;
 use repl_base::system::step;
 use repl_cluster::admin::Status;
 use repl_cluster::admin::client::{Client, ClientError};
-use repl_cluster::admin::placement::Orders;
 use repl_cluster::admin::protocol::{Request, Response};
-use repl_cluster::admin::service::{ServiceReport, ServiceRequest, ServiceView};
 use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::manager::admin::placement::Orders;
+use repl_cluster::manager::admin::service::{ServiceReport, ServiceRequest, ServiceView};
 use repl_service::Clock;
 use supervisor::Moment;
 

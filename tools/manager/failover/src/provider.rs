@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use repl_base::system::mutex::lock;
 use repl_base::system::step::{self, Cancel};
-use repl_cluster::config::provider::Provider;
+use repl_cluster::manager::config::provider::Provider;
 use repl_service::Clock;
 use supervisor::{Call, Exposure, Moment, Owner, Reply};
 

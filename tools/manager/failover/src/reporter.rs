@@ -9,14 +9,14 @@ use repl_base::Failure;
 use repl_base::system::mutex::lock;
 use repl_base::system::step;
 use repl_cluster::admin::client::Client;
-use repl_cluster::admin::placement::{
+use repl_cluster::admin::protocol::{Request, Response};
+use repl_cluster::config::Node;
+use repl_cluster::manager::admin::placement::{
     Access, Attachments, Fitness, Orders, Reach, Route, Routing, Switch,
 };
-use repl_cluster::admin::protocol::{Request, Response};
-use repl_cluster::admin::service::{
+use repl_cluster::manager::admin::service::{
     CallCount, Outage, Phase, Remedy, ServiceReport, ServiceRequest, ServiceView,
 };
-use repl_cluster::config::Node;
 use repl_service::Clock;
 use supervisor::Moment;
 
@@ -197,7 +197,7 @@ pub(super) fn millis(time: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use repl_cluster::admin::placement::Attachment;
+    use repl_cluster::manager::admin::placement::Attachment;
 
     use super::*;
 

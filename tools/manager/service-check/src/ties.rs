@@ -13,7 +13,7 @@ use repl_base::system::step;
 use repl_base::system::systemd::{self, Properties, Property};
 use repl_cluster::admin::Code;
 use repl_cluster::admin::problem::Problem;
-use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::manager::config::service::ServiceConfig;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// A unit that sleeps for less is not worth an edit.

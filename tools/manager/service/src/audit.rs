@@ -25,8 +25,8 @@ use std::time::Duration;
 use repl_base::system::programs::poll;
 use repl_base::system::step::{self, Cancel};
 use repl_base::system::systemd::Property;
-pub(crate) use repl_cluster::admin::service::AuditFinding as Finding;
-use repl_cluster::config::service::{Probe, ServiceConfig};
+pub(crate) use repl_cluster::manager::admin::service::AuditFinding as Finding;
+use repl_cluster::manager::config::service::{Probe, ServiceConfig};
 use rustix::process::Signal;
 
 use super::containers::{self, Container, DOCKER_UNIT, Engine, Name};

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use repl_base::system::programs::{UNLIMITED, is_in_path};
 use repl_base::system::{paths, processes, step, systemd};
-use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::manager::config::service::ServiceConfig;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -18,7 +18,7 @@ use nix::sys::socket::sockopt::PeerCredentials;
 use repl_base::system::socket;
 use repl_base::system::step::{self, Cancel};
 use repl_base::system::systemd::bus::Stamp;
-use repl_cluster::admin::offer::Transport;
+use repl_cluster::manager::admin::offer::Transport;
 use servers::{Probe, Question};
 use supervisor::UnitState;
 

@@ -18,8 +18,8 @@ use repl_base::Failure;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::step::Cancel;
 use repl_base::system::tree::{self, cannot};
-use repl_cluster::config::service::VolumeMount;
 use repl_cluster::config::size;
+use repl_cluster::manager::config::service::VolumeMount;
 use rustix::fs::XattrFlags;
 
 /// No file system has a smaller block.

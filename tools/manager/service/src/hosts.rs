@@ -9,13 +9,13 @@ use repl_base::system::tree::TreeStats;
 use repl_base::ui::output::print;
 use repl_cluster::admin::Role;
 use repl_cluster::admin::client::Client;
-use repl_cluster::admin::inventory::{Account, Inventory, Kind, Query, Spares, Step};
 use repl_cluster::admin::last_host::LastHost;
-use repl_cluster::admin::service::{Phase, ServiceReport};
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::shell::quoted;
-use repl_cluster::node::protection;
+use repl_cluster::manager::admin::inventory::{Account, Inventory, Kind, Query, Spares, Step};
+use repl_cluster::manager::admin::service::{Phase, ServiceReport};
+use repl_cluster::manager::config::service::ServiceConfig;
+use repl_cluster::manager::node::protection;
 use repl_cluster::tls::identity::replctl;
 
 use crate::systems::bound_directories;
@@ -330,7 +330,7 @@ fn renumber(
 
 #[cfg(test)]
 mod tests {
-    use repl_cluster::admin::inventory::Found;
+    use repl_cluster::manager::admin::inventory::Found;
 
     use super::*;
 

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use repl_cluster::admin::Code;
-use repl_cluster::admin::offer::Transport;
 use repl_cluster::admin::problem::Problem;
-use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::manager::admin::offer::Transport;
+use repl_cluster::manager::config::service::ServiceConfig;
 
 use super::processes::{Port, whole_host};
 use crate::view::connections::{self, Connection};

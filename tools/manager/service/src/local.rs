@@ -9,12 +9,12 @@ use repl_base::text;
 use repl_base::ui::advice::shown_command;
 use repl_base::ui::table;
 use repl_cluster::admin::Cause;
-use repl_cluster::admin::inventory::{Kind, Query};
 use repl_cluster::admin::problem::Problem;
-use repl_cluster::admin::verdict::rules::servers::compare_traits;
-use repl_cluster::config::provider::Provider;
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::config::{Config, Node};
+use repl_cluster::manager::admin::inventory::{Kind, Query};
+use repl_cluster::manager::config::provider::Provider;
+use repl_cluster::manager::config::service::ServiceConfig;
+use repl_cluster::manager::verdict::servers::compare_traits;
 
 use super::hosts::{Others, accounts_of};
 use crate::files::class::is_below;

@@ -11,7 +11,7 @@ use std::path::{Component, Path, PathBuf};
 use repl_base::system::anchor::{Anchor, Entry, ForeignLink};
 use repl_base::system::programs::UNLIMITED;
 use repl_base::system::step::{self, Cancel};
-use repl_cluster::config::service::{VolumeMount, has_host_identity};
+use repl_cluster::manager::config::service::{VolumeMount, has_host_identity};
 
 use crate::files::class::{is_below, overlaps};
 use crate::say;

@@ -13,7 +13,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use repl_cluster::admin::offer::{Drills, Port, Standing, Transport};
+use repl_cluster::manager::admin::offer::{Drills, Port, Standing, Transport};
 use repl_cluster::tls::served::Certificate;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -6,8 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use repl_cluster::admin::offer::{Port, Transport};
 use repl_cluster::host::bounded;
+use repl_cluster::manager::admin::offer::{Port, Transport};
 
 use crate::offer::Answers;
 use crate::processes::service_on_host;

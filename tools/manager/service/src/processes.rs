@@ -12,9 +12,9 @@ use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use repl_base::system::processes::{account, stat, with_stats};
 use repl_base::system::{step, systemd};
-use repl_cluster::admin::offer::Transport;
-use repl_cluster::config::service::Probe;
 use repl_cluster::host::bounded;
+use repl_cluster::manager::admin::offer::Transport;
+use repl_cluster::manager::config::service::Probe;
 
 use super::containers;
 use crate::groups;

@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use repl_cluster::host::settings;
+use repl_cluster::manager::host::settings;
 use servers::{Phone, PhoneProtocol, Question};
 
 use crate::offer::Answers;

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use repl_base::system::paths;
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::host::bounded;
-use repl_cluster::node::service_run;
+use repl_cluster::manager::config::service::ServiceConfig;
+use repl_cluster::manager::node::service_run;
 use serde::{Deserialize, Serialize};
 
 use crate::say;

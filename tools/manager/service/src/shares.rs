@@ -5,8 +5,8 @@ use std::path::Path;
 
 use repl_base::system::mounts;
 use repl_base::system::paths::below;
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::host::mount_table::Mount;
+use repl_cluster::manager::config::service::ServiceConfig;
 
 /// Returns the mounts inside the directories and the mount points, also the hidden ones. A mount
 /// inside another of them goes with that one, and is left out.
@@ -92,8 +92,8 @@ pub fn under<'a>(table: &'a [Mount], dir: &Path) -> Option<&'a Mount> {
 
 #[cfg(test)]
 mod tests {
-    use repl_cluster::config::service::VolumeMount;
     use repl_cluster::host::mount_table::parse;
+    use repl_cluster::manager::config::service::VolumeMount;
 
     use super::*;
 

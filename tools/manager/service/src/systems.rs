@@ -8,8 +8,8 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use repl_base::system::mutex::lock;
-use repl_cluster::config::service::ServiceConfig;
-use repl_cluster::host::units::server_of;
+use repl_cluster::manager::config::service::ServiceConfig;
+use repl_cluster::manager::host::units::server_of;
 use servers::Profile;
 
 /// How long the server of a unit is remembered, so that an audit rarely starts `systemctl`.

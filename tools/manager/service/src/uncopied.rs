@@ -9,9 +9,9 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use repl_cluster::config::Node;
-use repl_cluster::config::service::VolumeMount;
 use repl_cluster::host::bounded;
-use repl_cluster::node::protection::record_path;
+use repl_cluster::manager::config::service::VolumeMount;
+use repl_cluster::manager::node::protection::record_path;
 use serde::{Deserialize, Serialize};
 
 /// The key `uncopied` in the record of `protect`.

@@ -14,7 +14,7 @@ pub mod units;
 use std::collections::BTreeSet;
 
 pub use processes::Process;
-pub use repl_cluster::host::service_units::ServiceUnits;
+pub use repl_cluster::manager::host::service_units::ServiceUnits;
 pub(crate) use sockets::Socket;
 
 /// systemd holds the port of a socket unit, also before its service has started.

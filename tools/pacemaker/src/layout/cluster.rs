@@ -1,6 +1,6 @@
 //! Fits a layout to the cluster that loads it, and names the effects on its other resources.
 
-use repl_cluster::config::service::VirtualAddress;
+use repl_cluster::manager::config::service::VirtualAddress;
 
 use super::Layout;
 use crate::build::{self, Values, duration};

@@ -6,8 +6,8 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use repl_cluster::config::service::VirtualAddress;
 use repl_cluster::host::shell::quoted;
+use repl_cluster::manager::config::service::VirtualAddress;
 use serde_json::Value;
 
 use super::{Problem, commands, problem};

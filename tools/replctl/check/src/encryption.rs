@@ -148,7 +148,7 @@ fn originals(config: &Config, stacks: &Stacks) -> Vec<Place> {
 mod tests {
     use std::fs;
 
-    use repl_cluster::config::service::{ServiceConfig, VolumeMount};
+    use repl_cluster::manager::config::service::{ServiceConfig, VolumeMount};
 
     use super::*;
     use repl_testing::Site;

@@ -7,8 +7,8 @@ use repl_base::Failure;
 use repl_base::nodes::queries::Reply;
 use repl_cluster::admin::problem::Problem;
 use repl_cluster::admin::{Code, Status};
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::manager::config::service::ServiceConfig;
 use repl_cluster::node::running::Running;
 use repl_volume::hiding::Survey;
 

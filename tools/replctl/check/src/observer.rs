@@ -2,7 +2,7 @@
 
 use repl_cluster::admin::Code;
 use repl_cluster::admin::problem::Problem;
-use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::manager::config::service::ServiceConfig;
 
 use crate::host::{Host, Outcome};
 

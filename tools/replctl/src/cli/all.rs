@@ -218,7 +218,7 @@ mod tests {
             .unwrap();
         let mut status = repl_testing::example_status();
         status.peers[0].connection = repl_cluster::admin::Connection::Connecting;
-        let replies = [Ok(status.into()), Err(silence)];
+        let replies = [Ok(status), Err(silence)];
         for json in [false, true] {
             let all = text(
                 &config,
@@ -239,7 +239,7 @@ mod tests {
         let silent = || Err("late".to_owned().into());
         require_an_answer(
             &site.config,
-            &[silent(), Ok(repl_testing::example_status().into())],
+            &[silent(), Ok(repl_testing::example_status())],
         )
         .unwrap();
         let failure = require_an_answer(&site.config, &[silent(), silent()]).unwrap_err();

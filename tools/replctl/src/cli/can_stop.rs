@@ -12,9 +12,9 @@ use repl_base::nodes::idle::{self, IdleWait};
 use repl_base::nodes::queries::{ask_service, judge};
 use repl_base::ui::output::print;
 use repl_cluster::admin::client::{ClientError, set_findings};
-use repl_cluster::admin::service::{CallCount, ServiceRequest};
 use repl_cluster::admin::{AdminError, Advice, Code, ExitCode, Finding, Role, Severity, Stopping};
 use repl_cluster::config::{Config, Node};
+use repl_cluster::manager::admin::service::{CallCount, ServiceRequest};
 use repl_pacemaker::reporter::ask_all;
 use repl_volume::attach;
 

@@ -371,14 +371,11 @@ mod tests {
     #[test]
     fn only_a_stall_of_whole_seconds_counts_as_a_change() {
         let at = |ms| {
-            without_clock_values(
-                &Status {
-                    last_progress_ms: Some(ms),
-                    lease_left_ms: Some(ms),
-                    ..repl_testing::example_status()
-                }
-                .into(),
-            )
+            without_clock_values(&Status {
+                last_progress_ms: Some(ms),
+                lease_left_ms: Some(ms),
+                ..repl_testing::example_status()
+            })
         };
         assert_eq!(at(0), at(999));
         assert_ne!(at(999), at(1000));

@@ -8,7 +8,7 @@ use repl_cluster::config::size;
 
 use super::nodes::disk_class;
 use super::text::status_line;
-use super::{name, primary, reports, status, time};
+use super::{name, primary, report, reports, time};
 use crate::board::{Board, NodeInfo};
 
 pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
@@ -17,7 +17,7 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
     let told = seen.or_else(|| {
         infos
             .iter()
-            .filter_map(status)
+            .filter_map(report)
             .find(|status| !status.volumes.is_empty())
     });
     html! {
@@ -102,7 +102,7 @@ fn copies(volume: &str, infos: &[NodeInfo]) -> Markup {
     };
     let copies: Vec<_> = infos
         .iter()
-        .filter_map(status)
+        .filter_map(report)
         .filter_map(|own| Some((copy(own)?, &own.node)))
         .collect();
     let states = DiskState::ALL
@@ -177,7 +177,7 @@ fn verification(told: &VerifyStatus, infos: &[NodeInfo]) -> Markup {
     // Only the node that runs a verification reports its progress.
     let running = infos
         .iter()
-        .filter_map(status)
+        .filter_map(report)
         .filter_map(|status| status.verify.running.as_ref());
     let running = running.max_by_key(|run| run.percent.is_some());
     html! {

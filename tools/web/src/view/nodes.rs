@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use repl_cluster::admin::{Cause, Connection, DiskState, Health, Role, Status};
 use repl_cluster::config::{Node, NodeRole};
 
-use super::{Controls, name, primary, report, status};
+use super::{Controls, name, primary, report};
 use crate::board::{Board, NodeInfo};
 use crate::facts::{Service, State};
 
@@ -32,7 +32,7 @@ fn card(
     causes: &[Cause],
     controls: Option<Controls<'_>>,
 ) -> Markup {
-    let own = status(info);
+    let own = report(info);
     let class = match own.map(|status| status.health) {
         Some(Health::Ok) => "good",
         Some(Health::Degraded) => "warn",

@@ -3,12 +3,12 @@
 
 use maud::{Markup, html};
 use repl_base::ui::status::drill_line;
-use repl_cluster::admin::service::Phase;
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::config::{Node, NodeRole, Service};
+use repl_cluster::manager::admin::service::Phase;
+use repl_cluster::manager::config::service::ServiceConfig;
 
 use super::text::status_line;
-use super::{Controls, name, primary, reports, status};
+use super::{Controls, name, primary, report, reports};
 use crate::board::{Board, NodeInfo};
 
 pub(super) fn part(board: &Board, infos: &[NodeInfo], controls: Option<Controls<'_>>) -> Markup {
@@ -18,7 +18,7 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo], controls: Option<Controls<
     let nodes = || std::iter::zip(&board.config.nodes, infos);
     let source = primary(infos).map(|status| &status.node);
     let targets = nodes().filter(|(node, info)| {
-        node.role == NodeRole::Data && Some(&node.name) != source && status(info).is_some()
+        node.role == NodeRole::Data && Some(&node.name) != source && report(info).is_some()
     });
     let counts_calls = board
         .config

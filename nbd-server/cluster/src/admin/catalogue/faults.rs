@@ -427,7 +427,7 @@ pub fn service_impaired(config: &Config, node: &str, what: &str) -> Finding {
 }
 
 /// The audit of this host has a finding.
-pub fn not_replicated(node: &str, found: &crate::admin::service::AuditFinding) -> Finding {
+pub fn not_replicated(node: &str, found: &crate::manager::admin::service::AuditFinding) -> Finding {
     let step = match &found.command {
         Some(command) => Advice::run(node, &found.remedy, command),
         None => Advice::manual(node, &found.remedy),

@@ -9,7 +9,7 @@ use crate::admin::{Advice, Finding, Severity};
 use crate::config::{Config, size};
 use crate::host::shell::quoted;
 
-pub(super) fn sparing(code: Code, severity: Severity, text: &str, remedy: &str) -> Finding {
+pub(crate) fn sparing(code: Code, severity: Severity, text: &str, remedy: &str) -> Finding {
     Finding::new(code, severity, text, remedy).sparing()
 }
 

@@ -7,20 +7,20 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::containers::Containers;
 use super::needs::Equipment;
 use super::pacemaker::{NoView, View};
 use super::{Facts, Topic};
 use crate::admin::Finding;
-use crate::admin::files::FilesReport;
 use crate::admin::hardware::HardwareAddress;
-use crate::admin::inventory::{Servers, Step};
 use crate::admin::remount::{LastMounts, Remount};
 use crate::admin::room::Outgrown;
-use crate::admin::service::ServiceReport;
 use crate::config::Config;
 use crate::config::history::History;
-use crate::config::service::ServiceConfig;
+use crate::manager::admin::containers::Containers;
+use crate::manager::admin::files::FilesReport;
+use crate::manager::admin::inventory::{Servers, Step};
+use crate::manager::admin::service::ServiceReport;
+use crate::manager::config::service::ServiceConfig;
 
 /// A checksum or a version for each path or program.
 pub(crate) type Entries = BTreeMap<String, String>;

@@ -2,7 +2,6 @@
 //! the Primary's lost redundancy, gets no entry of its own.
 
 mod links;
-mod orders;
 mod rewind;
 mod votes;
 
@@ -11,14 +10,16 @@ use replicator::status::ailment::Ailment;
 use super::cluster_view::{ClusterView, Service, ailment, followed, outsider};
 use super::harm::Harm;
 use super::redundancy::{Redundancy, Standing};
-use super::{Cause, Urgency, interruption, outage, pacemaker, plan};
+use super::{Cause, Urgency, outage, pacemaker, plan};
 use crate::admin::admitted::has_second_copy;
-use crate::admin::inventory::awaits_protect;
 use crate::admin::primary::primary_among;
 use crate::admin::{
     Advice, Code, Finding, Health, Membership, PeerStatus, Role, Severity, Status, repairs,
 };
 use crate::config::{Node, NodeRole};
+use crate::manager::admin::inventory::awaits_protect;
+use crate::manager::verdict::interruption;
+use crate::manager::verdict::orders;
 
 /// Returns the causes, the most urgent first. A node that is not `ok` always leads to one.
 pub(super) fn find(cluster: &ClusterView<'_>, redundancy: Option<&Redundancy<'_>>) -> Vec<Cause> {

@@ -15,7 +15,7 @@ use crate::config::{Config, Node, NodeRole};
 
 /// Who serves.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Service<'a> {
+pub(crate) enum Service<'a> {
     /// This node serves.
     Served(&'a str),
     /// Both nodes serve, with different data. The first was promoted by force, if that is known.
@@ -27,14 +27,14 @@ pub(super) enum Service<'a> {
 }
 
 impl<'a> Service<'a> {
-    pub(super) fn serving(self) -> Option<&'a str> {
+    pub(crate) fn serving(self) -> Option<&'a str> {
         match self {
             Self::Served(name) | Self::Split(name, _) => Some(name),
             Self::Stalled(_) | Self::Absent => None,
         }
     }
 
-    pub(super) fn primary(self) -> Option<&'a str> {
+    pub(crate) fn primary(self) -> Option<&'a str> {
         match self {
             Self::Stalled(report) => Some(&report.node),
             _ => self.serving(),
@@ -43,24 +43,24 @@ impl<'a> Service<'a> {
 }
 
 /// The nodes of a config, each with its reply.
-pub(super) struct ClusterView<'a> {
-    pub(super) config: &'a Config,
+pub(crate) struct ClusterView<'a> {
+    pub(crate) config: &'a Config,
     replies: Vec<(&'a Node, Reply<'a>)>,
-    pub(super) differences: Vec<Cause>,
-    pub(super) pacemaker: Pacemaker,
+    pub(crate) differences: Vec<Cause>,
+    pub(crate) pacemaker: Pacemaker,
 }
 
-pub(super) fn is_connected(peer: &PeerStatus) -> bool {
+pub(crate) fn is_connected(peer: &PeerStatus) -> bool {
     peer.connection == Connection::Connected
 }
 
 /// Returns a node's entry for one of its peers.
-pub(super) fn peer<'a>(status: &'a Status, name: &str) -> Option<&'a PeerStatus> {
+pub(crate) fn peer<'a>(status: &'a Status, name: &str) -> Option<&'a PeerStatus> {
     status.peers.iter().find(|peer| peer.name == name)
 }
 
 /// Returns the Primary that a node is connected to.
-pub(super) fn followed(status: &Status) -> Option<&str> {
+pub(crate) fn followed(status: &Status) -> Option<&str> {
     status
         .primary
         .as_deref()
@@ -68,7 +68,7 @@ pub(super) fn followed(status: &Status) -> Option<&str> {
 }
 
 /// Returns what is wrong with a node, apart from its findings.
-pub(super) fn ailment(report: &Status) -> Option<Ailment> {
+pub(crate) fn ailment(report: &Status) -> Option<Ailment> {
     match &report.diagnosis {
         Some(diagnosis) => diagnosis.ailment(),
         // Without codes, the node's own words are shown.
@@ -78,12 +78,12 @@ pub(super) fn ailment(report: &Status) -> Option<Ailment> {
 }
 
 /// Returns why the node `name` takes no part in the resource of the reporting node.
-pub(super) fn outsider(report: &Status, name: &str) -> Option<Ailment> {
+pub(crate) fn outsider(report: &Status, name: &str) -> Option<Ailment> {
     report.diagnosis.as_ref()?.outsider(name)
 }
 
 impl<'a> ClusterView<'a> {
-    pub(super) fn new(config: &'a Config, replies: &[Reply<'a>]) -> Self {
+    pub(crate) fn new(config: &'a Config, replies: &[Reply<'a>]) -> Self {
         let replies = config.nodes.iter().zip(replies.iter().copied());
         let replies = replies.filter(|(node, _)| !node.gone).collect();
         let mut cluster = Self {
@@ -104,15 +104,15 @@ impl<'a> ClusterView<'a> {
         cluster
     }
 
-    pub(super) fn nodes(&self) -> impl Iterator<Item = &'a Node> + Clone {
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &'a Node> + Clone {
         self.replies.iter().map(|(node, _)| *node)
     }
 
-    pub(super) fn names(&self) -> impl Iterator<Item = &'a str> + Clone {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &'a str> + Clone {
         self.nodes().map(|node| node.name.as_str())
     }
 
-    pub(super) fn reports(&self) -> impl Iterator<Item = &'a Status> + Clone {
+    pub(crate) fn reports(&self) -> impl Iterator<Item = &'a Status> + Clone {
         self.replies.iter().filter_map(|(_, reply)| (*reply)?.ok())
     }
 
@@ -120,18 +120,18 @@ impl<'a> ClusterView<'a> {
         self.replies.iter().find(|(node, _)| node.name == name)?.1
     }
 
-    pub(super) fn report(&self, name: &str) -> Option<&'a Status> {
+    pub(crate) fn report(&self, name: &str) -> Option<&'a Status> {
         self.reply(name)?.ok()
     }
 
     /// Why a node did not answer.
-    pub(super) fn silence(&self, name: &str) -> Option<&'a Silence> {
+    pub(crate) fn silence(&self, name: &str) -> Option<&'a Silence> {
         self.reply(name)?.err()
     }
 
     /// Whether a node's silence is explained by the asking host, which has lost its own connection
     /// to that node. The connections of the other nodes then decide whether it counts.
-    pub(super) fn is_out_of_sight(&self, name: &str) -> bool {
+    pub(crate) fn is_out_of_sight(&self, name: &str) -> bool {
         self.asker(name)
             .is_some_and(|asker| self.is_cut(asker, name))
     }
@@ -142,40 +142,40 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Whether the query of a node has failed in this way.
-    pub(super) fn is_silent(&self, name: &str, kind: SilenceKind) -> bool {
+    pub(crate) fn is_silent(&self, name: &str, kind: SilenceKind) -> bool {
         self.silence(name).is_some_and(|why| why.kind == kind)
     }
 
     /// Whether a node has accepted the query, and has not answered it.
-    pub(super) fn hangs(&self, name: &str) -> bool {
+    pub(crate) fn hangs(&self, name: &str) -> bool {
         self.is_silent(name, SilenceKind::NoAnswer) && self.asker(name).is_none()
     }
 
     /// Whether a node's service waits for a lease.
-    pub(super) fn is_silenced(&self, name: &str) -> bool {
+    pub(crate) fn is_silenced(&self, name: &str) -> bool {
         self.report(name)
             .is_some_and(|report| report.has(Code::ServiceSilenced))
     }
 
     /// Whether every node was asked. Advice that can lose data needs that.
-    pub(super) fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.replies.iter().all(|(_, reply)| reply.is_some())
     }
 
     /// Whether any node has the order for maintenance, which then spreads to the others.
-    pub(super) fn in_maintenance(&self) -> bool {
+    pub(crate) fn in_maintenance(&self) -> bool {
         self.reports().any(|report| report.has(Code::Maintenance))
     }
 
     /// Whether Pacemaker manages the resource, if any node tells. Its files do not count beside a
     /// running `auto-failover`, because they may be left over.
-    pub(super) fn has_pacemaker(&self) -> Option<bool> {
+    pub(crate) fn has_pacemaker(&self) -> Option<bool> {
         let has_files = self.reports().filter_map(|r| r.fact(&PACEMAKER)).max()?;
         Some(has_files && self.reports().all(|report| report.phase().is_none()))
     }
 
     /// Whether a node reports that its service does not answer. Its disk may still be served.
-    pub(super) fn is_service_down(&self, name: &str) -> bool {
+    pub(crate) fn is_service_down(&self, name: &str) -> bool {
         let Some(report) = self.report(name) else {
             return false;
         };
@@ -192,39 +192,39 @@ impl<'a> ClusterView<'a> {
         is_abandoned || report.service.as_ref().is_some_and(|own| own.down)
     }
 
-    pub(super) fn is_witness(&self, name: &str) -> bool {
+    pub(crate) fn is_witness(&self, name: &str) -> bool {
         let mut nodes = self.nodes();
         nodes.any(|node| node.name == name && node.role == NodeRole::Witness)
     }
 
     /// The entries that the nodes which answered have for `name`.
-    pub(super) fn views(&self, name: &str) -> impl Iterator<Item = &'a PeerStatus> {
+    pub(crate) fn views(&self, name: &str) -> impl Iterator<Item = &'a PeerStatus> {
         self.reports().filter_map(move |report| peer(report, name))
     }
 
     /// Whether a node neither answers nor is connected to a node that does.
-    pub(super) fn is_away(&self, name: &str) -> bool {
+    pub(crate) fn is_away(&self, name: &str) -> bool {
         self.silence(name).is_some() && !self.views(name).any(is_connected)
     }
 
-    pub(super) fn away(&self) -> Vec<&'a str> {
+    pub(crate) fn away(&self) -> Vec<&'a str> {
         self.names().filter(|name| self.is_away(name)).collect()
     }
 
     /// Whether a node runs, but it and the asking host do not accept each other.
-    pub(super) fn refuses(&self, name: &str) -> bool {
+    pub(crate) fn refuses(&self, name: &str) -> bool {
         self.silence(name)
             .is_some_and(|s| s.kind == SilenceKind::Refused && s.wrong_address.is_none())
     }
 
     /// Whether a data node refuses the asking host, and so may be serving unseen.
-    pub(super) fn has_refusing_host(&self) -> bool {
+    pub(crate) fn has_refusing_host(&self) -> bool {
         self.names()
             .any(|name| self.refuses(name) && !self.is_witness(name))
     }
 
     /// Whether the nodes that refuse the asking host are a majority.
-    pub(super) fn is_locked_out(&self) -> bool {
+    pub(crate) fn is_locked_out(&self) -> bool {
         // A host that refuses itself cannot use its own certificates, and has not reached the others.
         let refuses_itself = |name: &str| self.refuses(name) && self.asker(name) == Some(name);
         self.is_majority(|name| self.refuses(name))
@@ -233,7 +233,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Whether the nodes that may only be cut off from the asking host are a majority.
-    pub(super) fn has_unseen_majority(&self) -> bool {
+    pub(crate) fn has_unseen_majority(&self) -> bool {
         self.is_majority(|name| self.is_away(name) && self.is_silent(name, SilenceKind::NoAnswer))
     }
 
@@ -245,7 +245,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// The state of a node that [is away](Self::is_away), worded to follow "NODE is".
-    pub(super) fn absence(&self, name: &str) -> &'static str {
+    pub(crate) fn absence(&self, name: &str) -> &'static str {
         if self.refuses(name) {
             "refusing connections"
         } else {
@@ -254,7 +254,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Whether one of two nodes reports that it has no connection to the other.
-    pub(super) fn is_cut(&self, one: &str, other: &str) -> bool {
+    pub(crate) fn is_cut(&self, one: &str, other: &str) -> bool {
         let misses = |of, name| {
             let view = self.report(of).and_then(|report| peer(report, name));
             view.is_some_and(|view| !is_connected(view))
@@ -263,7 +263,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Why two nodes cannot replicate with each other although they reach each other.
-    pub(super) fn rift(&self, one: &str, other: &str) -> Option<Ailment> {
+    pub(crate) fn rift(&self, one: &str, other: &str) -> Option<Ailment> {
         let seen = |of, name| {
             let why = outsider(self.report(of)?, name)?;
             matches!(
@@ -276,12 +276,12 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Whether a forced promotion has separated two nodes.
-    pub(super) fn has_other_history(&self, one: &str, other: &str) -> bool {
+    pub(crate) fn has_other_history(&self, one: &str, other: &str) -> bool {
         self.rift(one, other) == Some(Ailment::OtherHistory)
     }
 
     /// Finds the node that serves.
-    pub(super) fn service(&self) -> Service<'a> {
+    pub(crate) fn service(&self) -> Service<'a> {
         let is_primary = |report: &&Status| report.role == Role::Primary;
         let primary = primary_among(self.reports(), |report| report);
         // A Primary that does not answer here serves if another node is connected to it. The

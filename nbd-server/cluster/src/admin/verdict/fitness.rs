@@ -4,9 +4,9 @@
 use super::cluster_view::{ClusterView, is_connected};
 use super::harm::Harm;
 use super::{Cause, Urgency};
-use crate::admin::inventory::awaits_protect;
-use crate::admin::placement::Fitness;
 use crate::admin::{Code, DiskState, Finding, Health, Membership, PeerStatus, Replication, Status};
+use crate::manager::admin::inventory::awaits_protect;
+use crate::manager::admin::placement::Fitness;
 
 /// Returns the cause that keeps the service from the node `name`. `state` follows "NODE is".
 fn flaw(name: &str, harm: Harm, state: &str, text: String) -> Cause {
@@ -47,7 +47,7 @@ pub(super) fn grave_findings(report: &Status) -> impl Iterator<Item = &Finding> 
 
 /// Returns all that counts against a node with a good copy as the next host of the service. Each text
 /// includes the remedy. Some flaws show only beside the report of the Primary.
-pub(super) fn flaws(
+pub(crate) fn flaws(
     cluster: &ClusterView<'_>,
     report: &Status,
     primary: Option<&Status>,
@@ -97,7 +97,7 @@ pub(super) fn flaws(
     flaws.into_iter()
 }
 
-pub(super) fn lacks_gateway(report: &Status) -> bool {
+pub(crate) fn lacks_gateway(report: &Status) -> bool {
     report
         .service
         .as_ref()
@@ -149,6 +149,6 @@ pub fn is_heir(primary: &Status, peer: &PeerStatus, fitness: Fitness) -> bool {
 }
 
 /// Whether the Primary's entry for a peer shows that the peer has all its data.
-pub(super) fn has_caught_up(peer: &PeerStatus) -> bool {
+pub(crate) fn has_caught_up(peer: &PeerStatus) -> bool {
     peer.disk_state == DiskState::UpToDate && peer.replication == Replication::Established
 }

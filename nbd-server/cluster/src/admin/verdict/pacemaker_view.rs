@@ -6,7 +6,7 @@ use crate::admin::facts::topics::PACEMAKER_VIEW;
 
 /// What the hosts know of Pacemaker.
 #[derive(Default)]
-pub(super) enum Pacemaker {
+pub(crate) enum Pacemaker {
     /// Pacemaker does not manage the resource, or no host was asked for its view.
     #[default]
     Unasked,

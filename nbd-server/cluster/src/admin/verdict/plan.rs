@@ -5,13 +5,13 @@
 
 mod mounts;
 mod revival;
-mod routing;
 
 use super::cluster_view::{ClusterView, Service};
 use super::outage::{self, candidates, heirs, is_new, newest};
 use super::{Cause, Unused, Urgency, pacemaker};
 use crate::admin::advice::Action;
 use crate::admin::{Advice, Code, SilenceKind, Status, repairs};
+use crate::manager::verdict::routing;
 
 /// The host on which the plan ends.
 #[derive(Clone, Copy)]

@@ -3,16 +3,10 @@
 //! A rule reads its facts with `?`. So a fact that is missing or old ends the rule, and becomes a
 //! notice.
 
-mod containers;
-mod footprint;
-mod local;
 mod needs;
-mod offer;
 mod risks;
 mod room;
-pub mod servers;
 pub mod settings;
-mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +17,12 @@ use super::harm::Harm;
 use crate::admin::facts::{Facts, Topic};
 use crate::admin::{Code, Finding, Severity, Status};
 use crate::config::{Config, Node, NodeRole};
+use crate::manager::verdict::containers;
+use crate::manager::verdict::footprint;
+use crate::manager::verdict::local;
+use crate::manager::verdict::offer;
+use crate::manager::verdict::servers;
+use crate::manager::verdict::versions;
 
 /// The rules for each data host by itself.
 const OF_HOST: [fn(&Config, Host<'_>) -> Found; 7] = [
@@ -57,7 +57,7 @@ const OF_SERVICE: [Rule; 8] = [
 ];
 
 type Rule = fn(Pair<'_>) -> Found;
-type Found = Result<Vec<Cause>, Unknown>;
+pub(crate) type Found = Result<Vec<Cause>, Unknown>;
 
 /// A data host with its facts.
 #[derive(Debug, Clone, Copy)]
@@ -87,7 +87,7 @@ impl<'a> Host<'a> {
         Some(Self { node, facts })
     }
 
-    fn get<T: DeserializeOwned>(self, topic: &Topic<T>) -> Result<T, Unknown> {
+    pub(crate) fn get<T: DeserializeOwned>(self, topic: &Topic<T>) -> Result<T, Unknown> {
         self.facts.get(topic).map_err(|why| Unknown {
             host: self.node.name.clone(),
             what: topic.words,
@@ -105,18 +105,18 @@ pub struct Pair<'a> {
 
 impl<'a> Pair<'a> {
     /// Returns the active host's fact, and the standby's.
-    fn get<T: DeserializeOwned>(self, topic: &Topic<T>) -> Result<(T, T), Unknown> {
+    pub(crate) fn get<T: DeserializeOwned>(self, topic: &Topic<T>) -> Result<(T, T), Unknown> {
         Ok((self.active.get(topic)?, self.standby.get(topic)?))
     }
 
-    fn names(self) -> (&'a str, &'a str) {
+    pub(crate) fn names(self) -> (&'a str, &'a str) {
         (&self.active.node.name, &self.standby.node.name)
     }
 }
 
 impl Cause {
     /// Returns the result of a rule. `host` is the host that differs.
-    fn difference(
+    pub(crate) fn difference(
         host: &str,
         code: Code,
         harm: Harm,
@@ -130,7 +130,7 @@ impl Cause {
         Self::rated(host, &Finding::new(code, severity, text, remedy), harm)
     }
 
-    fn not_compared(host: &str, text: String) -> Self {
+    pub(crate) fn not_compared(host: &str, text: String) -> Self {
         Self::difference(host, Code::NotCompared, Harm::Unknown, text, "")
     }
 
@@ -203,7 +203,7 @@ pub fn compare(config: &Config, hosts: &[Host<'_>], active: Option<&str>) -> Vec
 }
 
 /// Joins words: `a, b and c`.
-fn listed(words: impl IntoIterator<Item = impl ToString>) -> String {
+pub(crate) fn listed(words: impl IntoIterator<Item = impl ToString>) -> String {
     match Vec::from_iter(words.into_iter().map(|word| word.to_string())).as_slice() {
         [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
         few => few.concat(),
@@ -211,7 +211,7 @@ fn listed(words: impl IntoIterator<Item = impl ToString>) -> String {
 }
 
 /// Returns the keys that only one of the maps has, or whose values differ.
-fn differing<'a, T: PartialEq>(
+pub(crate) fn differing<'a, T: PartialEq>(
     one: &'a BTreeMap<String, T>,
     other: &'a BTreeMap<String, T>,
 ) -> BTreeSet<&'a str> {

@@ -1,11 +1,11 @@
 //! Words the verdict's one line.
 
 use super::cluster_view::{ClusterView, Service};
-use super::interruption::Interruption;
 use super::redundancy::Redundancy;
 use super::words::{after, are, list};
 use super::{Cause, Unused, outage, pair};
 use crate::admin::{Code, Role, Suspended};
+use crate::manager::verdict::interruption::Interruption;
 
 /// The verdict's line: who serves, and further clauses, each with the words that lead to it.
 pub(super) struct Summary {

@@ -6,8 +6,8 @@ use super::cluster_view::{ClusterView, Service, ailment};
 use super::outage::is_new;
 use super::{Cause, Urgency};
 use crate::admin::facts::topics::{CONFIG_FILE, ConfigFile};
-use crate::admin::inventory::Step;
 use crate::admin::{Advice, Code, Status};
+use crate::manager::admin::inventory::Step;
 
 /// The reason why nothing uses the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

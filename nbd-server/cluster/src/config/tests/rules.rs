@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use super::*;
-use crate::config::{Daemon, failover, is_name, programs};
+use crate::config::{Daemon, is_name, programs};
 use crate::fixtures::Site;
+use crate::manager::config::failover;
 
 const HASH: &str = "$argon2id$v=19$m=8,t=1,p=1$c2FsdA$aGFzaA";
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use repl_base::system::systemd::bus::Stamp;
-use repl_cluster::admin::impairment;
+use repl_cluster::manager::admin::impairment;
 use repl_service::audit::asterisk;
 use repl_service::containers::project::condition;
 use repl_service::databases::{Databases, is_database};

@@ -6,8 +6,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use repl_base::system::step;
-use repl_cluster::config::service::Counter;
-use repl_cluster::host::account;
+use repl_cluster::manager::config::service::Counter;
+use repl_cluster::manager::host::account;
 use repl_service::protocols::{CallConsole, call_console};
 
 const TIMEOUT: Duration = Duration::from_secs(10);

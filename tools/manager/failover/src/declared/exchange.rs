@@ -7,7 +7,7 @@ use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use repl_base::system::mutex::lock;
-use repl_cluster::admin::service::CallShare;
+use repl_cluster::manager::admin::service::CallShare;
 use supervisor::{Check, Claim, Moment, Run};
 
 /// A younger forecast is renewed only for another number of calls, because that reads the store.

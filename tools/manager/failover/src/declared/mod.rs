@@ -28,12 +28,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use repl_base::system::step;
-use repl_cluster::admin::impairment::Causes;
-use repl_cluster::admin::offer::Task as OfferTask;
-use repl_cluster::admin::placement::Attachments;
-use repl_cluster::admin::service::{Phase, ServiceReport};
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::config::{Config, Node};
+use repl_cluster::manager::admin::impairment::Causes;
+use repl_cluster::manager::admin::offer::Task as OfferTask;
+use repl_cluster::manager::admin::placement::Attachments;
+use repl_cluster::manager::admin::service::{Phase, ServiceReport};
+use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::audit::watch::Watch;
 use repl_service::record::Record;
 use repl_service::{Clock, say, units};

@@ -16,12 +16,12 @@ use std::time::{Duration, Instant};
 
 use repl_base::system::mutex::lock;
 use repl_base::system::step;
-use repl_cluster::admin::offer::{OfferReport, Standing, Task, Work};
-use repl_cluster::admin::service::{Phase, ServiceReport};
 use repl_cluster::admin::{Code, Finding, Severity};
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::ticks;
+use repl_cluster::manager::admin::offer::{OfferReport, Standing, Task, Work};
+use repl_cluster::manager::admin::service::{Phase, ServiceReport};
+use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::offer::{Record, findings};
 use repl_service::say;
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use repl_base::system::shortage;
 use repl_base::system::step::{self, Cancel};
-use repl_cluster::config::service::Probe;
+use repl_cluster::manager::config::service::Probe;
 use repl_service::Clock;
 use supervisor::{Moment, Probe as Answer, Sign};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use repl_base::system::systemd::bus::Stamp;
-use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::{containers, units};
 
 use crate::network::interfaces;

@@ -17,10 +17,10 @@ use std::time::Duration;
 
 use repl_base::system::mutex::lock;
 use repl_base::system::paths;
-use repl_cluster::admin::placement::Switch;
-use repl_cluster::admin::service::ServiceReport;
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::host::bounded;
+use repl_cluster::manager::admin::placement::Switch;
+use repl_cluster::manager::admin::service::ServiceReport;
+use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::say;
 use serde::{Deserialize, Serialize};
 use supervisor::Moment;
@@ -124,7 +124,7 @@ impl Brief {
 
 #[cfg(test)]
 mod tests {
-    use repl_cluster::admin::service::Phase;
+    use repl_cluster::manager::admin::service::Phase;
 
     use super::*;
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use repl_base::system::programs::wait_until;
 use repl_base::system::step::{self, Cancel};
-use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::{say, units};
 use supervisor::Probe;
 

@@ -21,7 +21,7 @@ use repl_base::system::step::{self, Cancel};
 use repl_base::system::systemd::{self, Properties, Property, SYSTEMCTL};
 use repl_cluster::admin::Code;
 use repl_cluster::admin::problem::Problem;
-use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::say;
 use repl_service::systems::roots;
 
@@ -385,7 +385,7 @@ fn jail_problems(service: &ServiceConfig) -> Vec<Problem> {
 
 #[cfg(test)]
 mod tests {
-    use repl_cluster::config::service::VolumeMount;
+    use repl_cluster::manager::config::service::VolumeMount;
 
     use super::*;
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use repl_cluster::config::service::{ServiceConfig, VirtualAddress};
+use repl_cluster::manager::config::service::{ServiceConfig, VirtualAddress};
 
 use super::announce::Announcer;
 use super::interfaces::{self, Assignment};

@@ -17,8 +17,8 @@ use nix::net::if_::{InterfaceFlags, if_nametoindex};
 use nix::sys::socket::SockaddrStorage;
 use repl_base::system::netlink;
 use repl_cluster::admin::hardware::{ADDRESSES_MAX, HardwareAddress};
-use repl_cluster::admin::placement::{Attachment, Attachments};
-use repl_cluster::config::service::{Network, ServiceConfig, VirtualAddress};
+use repl_cluster::manager::admin::placement::{Attachment, Attachments};
+use repl_cluster::manager::config::service::{Network, ServiceConfig, VirtualAddress};
 
 pub(super) const LOOPBACK: &str = "lo";
 

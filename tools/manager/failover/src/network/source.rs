@@ -14,7 +14,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
 use nix::net::if_::if_nametoindex;
-use repl_cluster::config::service::{ServiceConfig, VirtualAddress};
+use repl_cluster::manager::config::service::{ServiceConfig, VirtualAddress};
 
 use super::interfaces;
 use routes::{Family, Hop, Route, Table};

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use repl_base::Failure;
 use repl_base::nodes::idle::{self, IdleWait};
 use repl_base::system::signals::{self, InterruptGuard};
-use repl_cluster::admin::service::{CallCount, ServiceRequest};
 use repl_cluster::config::{Config, Node};
+use repl_cluster::manager::admin::service::{CallCount, ServiceRequest};
 
 use super::POLL;
 use super::nodes::{NodeAnswer, Nodes};

@@ -135,8 +135,8 @@ pub(super) fn runs_auto_failover(config: &Config, node: &NodeAnswer) -> Result<(
 
 #[cfg(test)]
 mod tests {
-    use repl_cluster::admin::service::{ServiceReport, ServiceView};
     use repl_cluster::admin::{DiskState, Membership, Replication, Role, Status, Suspended};
+    use repl_cluster::manager::admin::service::{ServiceReport, ServiceView};
 
     use super::*;
 

@@ -10,10 +10,10 @@ use repl_base::Failure;
 use repl_base::system::signals;
 use repl_base::ui::help::seconds;
 use repl_base::ui::output::say;
-use repl_cluster::admin::offer::Work;
 use repl_cluster::admin::problem::Problem;
-use repl_cluster::admin::service::ServiceReport;
 use repl_cluster::config::{Config, Node};
+use repl_cluster::manager::admin::offer::Work;
+use repl_cluster::manager::admin::service::ServiceReport;
 use repl_cluster::tls::identity::replctl;
 use repl_service::local;
 

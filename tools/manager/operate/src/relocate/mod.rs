@@ -26,9 +26,9 @@ use repl_base::system::signals;
 use repl_base::ui::help::seconds;
 use repl_cluster::admin::AdminError;
 use repl_cluster::admin::feed::Look;
-use repl_cluster::admin::placement::{Access, Route, Routing};
-use repl_cluster::admin::service::{Move, Phase, ServiceRequest};
 use repl_cluster::config::{Config, Node};
+use repl_cluster::manager::admin::placement::{Access, Route, Routing};
+use repl_cluster::manager::admin::service::{Move, Phase, ServiceRequest};
 
 use nodes::{Answers, NodeAnswer, Nodes};
 
@@ -445,8 +445,8 @@ impl Wait {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use repl_cluster::admin::service::{ServiceReport, ServiceView};
     use repl_cluster::admin::{Role, Status};
+    use repl_cluster::manager::admin::service::{ServiceReport, ServiceView};
 
     /// Returns the answers of `pbx-a` to `pbx-c`: a role and an epoch, or none. The service is in
     /// `phase` and has failed twice on each node.

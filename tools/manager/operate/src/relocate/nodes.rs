@@ -4,11 +4,11 @@ use repl_base::Failure;
 use repl_base::nodes::queries::{ReplyWith, connect, gather, request_service, show_service};
 use repl_cluster::admin::client::Client;
 use repl_cluster::admin::feed::Look;
-use repl_cluster::admin::placement::Orders;
 use repl_cluster::admin::primary::primary_among;
-use repl_cluster::admin::service::{ServiceReport, ServiceRequest, ServiceView};
 use repl_cluster::admin::{AdminError, ExitCode, Judgement, Silence, Status};
 use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::manager::admin::placement::Orders;
+use repl_cluster::manager::admin::service::{ServiceReport, ServiceRequest, ServiceView};
 
 /// The answer of one node.
 pub(super) struct NodeAnswer {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use repl_base::Failure;
 use repl_base::system::programs::{poll, wait_until, within};
 use repl_base::ui::output::say;
-use repl_cluster::admin::offer::{OfferReport, Task, Work};
-use repl_cluster::admin::service::{Phase, ServiceReport, ServiceRequest};
 use repl_cluster::admin::{Code, Finding, Severity};
+use repl_cluster::manager::admin::offer::{OfferReport, Task, Work};
+use repl_cluster::manager::admin::service::{Phase, ServiceReport, ServiceRequest};
 
 use super::nodes::{NodeAnswer, Nodes};
 use super::{checks, first_answers};

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use clap::{Args, ValueEnum};
 use repl_base::Failure;
 use repl_base::ui::help::seconds;
-use repl_cluster::admin::placement::{Orders, Storage, Switch};
-use repl_cluster::admin::service::{Phase, ServiceReport, ServiceRequest};
 use repl_cluster::admin::{AdminError, ExitCode};
 use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::manager::admin::placement::{Orders, Storage, Switch};
+use repl_cluster::manager::admin::service::{Phase, ServiceReport, ServiceRequest};
 
 use super::nodes::{Answers, NodeAnswer, Nodes};
 use super::{POLL, Wait, awaits_rewind, checks, first_answers};
@@ -403,7 +403,7 @@ fn start_progress(before: &Answers, answers: &Answers) -> Result<Progress, Failu
 #[cfg(test)]
 mod tests {
     use repl_cluster::admin::Role;
-    use repl_cluster::admin::service::ServiceView;
+    use repl_cluster::manager::admin::service::ServiceView;
 
     use super::*;
 

@@ -4,12 +4,12 @@ use repl_base::nodes::witness_secret;
 use repl_base::system::systemd;
 use repl_base::ui::output::{print, say};
 use repl_cluster::admin::client::Client;
-use repl_cluster::admin::inventory::Query;
 use repl_cluster::config::backup::Method;
 use repl_cluster::config::history::Digest;
 use repl_cluster::config::{Config, Node, NodeRole};
 use repl_cluster::host::shell::quoted;
-use repl_cluster::node::protection;
+use repl_cluster::manager::admin::inventory::Query;
+use repl_cluster::manager::node::protection;
 use repl_cluster::tls::identity::replctl;
 use repl_cluster::tls::issued::replaces_secret;
 

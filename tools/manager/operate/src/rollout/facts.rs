@@ -7,7 +7,7 @@ use repl_cluster::admin::adjusted::{Line, Meaning};
 use repl_cluster::admin::paths::PathStatus;
 use repl_cluster::config::Config;
 use repl_cluster::config::history::History;
-pub use repl_cluster::node::protection::task_path;
+pub use repl_cluster::manager::node::protection::task_path;
 use serde::{Deserialize, Serialize};
 
 use super::companions::Companion;

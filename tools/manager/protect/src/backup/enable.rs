@@ -20,7 +20,7 @@ use repl_base::ui::output::{print, to_json};
 use repl_cluster::admin::backup::Storage;
 use repl_cluster::admin::protocol::Request;
 use repl_cluster::config::{Config, Node};
-use repl_cluster::node::protection::read_parts;
+use repl_cluster::manager::node::protection::read_parts;
 use repl_operate::unapplied::Unapplied;
 use repl_service::backups::cause::Cause;
 use repl_service::backups::restic::Repository;

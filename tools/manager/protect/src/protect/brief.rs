@@ -2,8 +2,8 @@
 
 use std::fmt::Display;
 
-use repl_cluster::admin::inventory::Step as Stage;
 use repl_cluster::config::size;
+use repl_cluster::manager::admin::inventory::Step as Stage;
 use repl_service::files::carry::proposal::RISK;
 use repl_service::listeners;
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use repl_base::Failure;
 use repl_base::system::programs::ask;
-use repl_cluster::config::service::VolumeMount;
+use repl_cluster::manager::config::service::VolumeMount;
 use repl_volume::attach::{self, helper};
 
 use super::job::Job;

@@ -6,7 +6,7 @@ use repl_base::Failure;
 use repl_base::system::programs::wait_until;
 use repl_base::system::tree::{self, cannot};
 use repl_cluster::admin::{Code, Severity};
-use repl_cluster::config::service::VolumeMount;
+use repl_cluster::manager::config::service::VolumeMount;
 use repl_service::backups::description::Setting;
 use repl_service::files::carry::proposal::{self, RISK};
 use repl_service::files::carry::{self, Pass, RunId};
@@ -154,8 +154,8 @@ pub(super) fn withdraw(mount: &VolumeMount) -> Result<(), Failure> {
 /// Removes what this host has recorded about the service's files and its offer.
 pub(super) fn forget(job: &Job<'_>) -> Result<(), Failure> {
     tree::remove(&Footprint::path(job.node))?;
-    tree::remove(&repl_cluster::admin::offer::record_path(job.node))?;
-    tree::remove(&repl_cluster::admin::offer::failure_path(job.node))?;
+    tree::remove(&repl_cluster::manager::admin::offer::record_path(job.node))?;
+    tree::remove(&repl_cluster::manager::admin::offer::failure_path(job.node))?;
     tree::remove(&hidden::dir(&job.node.data_dir))?;
     carry::forget(job.node).map_err(cannot("clean", &job.node.data_dir))
 }

@@ -6,8 +6,8 @@ use repl_base::Failure;
 use repl_base::system::tree::TreeStats;
 use repl_base::system::{anchor, mounts, programs};
 use repl_check::Plan;
-use repl_cluster::config::service::{VirtualAddress, full_unit_name};
 use repl_cluster::config::size;
+use repl_cluster::manager::config::service::{VirtualAddress, full_unit_name};
 use repl_service::{shares, systems};
 
 use super::job::Job;

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use repl_base::Failure;
-use repl_cluster::config::service::Probe;
+use repl_cluster::manager::config::service::Probe;
 use repl_service::audit;
 use repl_service::containers::{self, Container, Engine, in_start_order};
 

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use repl_cluster::admin::inventory::Step as Stage;
-use repl_cluster::config::service::VolumeMount;
+use repl_cluster::manager::admin::inventory::Step as Stage;
+use repl_cluster::manager::config::service::VolumeMount;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

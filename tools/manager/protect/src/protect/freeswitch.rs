@@ -8,7 +8,7 @@ use repl_base::procedure::check_interrupt;
 use repl_base::system::paths::real;
 use repl_base::system::programs::{self, within};
 use repl_base::system::systemd;
-use repl_cluster::admin::impairment::Causes;
+use repl_cluster::manager::admin::impairment::Causes;
 use repl_service::protocols::freeswitch::console::Console;
 use repl_service::protocols::freeswitch::loaded::Loaded;
 use repl_service::protocols::freeswitch::settings::{Purpose, Settings};

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use repl_base::Failure;
-use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::manager::config::service::ServiceConfig;
 use repl_failover::{gateway, source};
 use toml_edit::{Array, DocumentMut, value};
 

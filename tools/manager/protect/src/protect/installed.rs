@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use repl_base::Failure;
 use repl_base::system::systemd::{self, Property};
-use repl_cluster::config::service::full_unit_name;
+use repl_cluster::manager::config::service::full_unit_name;
 use repl_service::systems::{self, places};
 use servers::{Joins, Profile};
 

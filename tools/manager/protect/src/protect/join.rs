@@ -6,7 +6,7 @@ use repl_base::Failure;
 use repl_base::nodes::queries::{ask_all, has_missed_revert};
 use repl_base::system::programs::{wait_until, within};
 use repl_base::system::tree::TreeStats;
-use repl_cluster::admin::inventory::awaits_protect;
+use repl_cluster::manager::admin::inventory::awaits_protect;
 use repl_service::hosts::{Host, Others};
 use repl_service::local::Local;
 use repl_service::systems::bound_directories;

@@ -3,8 +3,8 @@
 use std::os::unix::fs::MetadataExt;
 
 use repl_base::Failure;
-use repl_cluster::admin::inventory::{Account, Kind};
-use repl_cluster::node::protection::name_of;
+use repl_cluster::manager::admin::inventory::{Account, Kind};
+use repl_cluster::manager::node::protection::name_of;
 use repl_service::hosts::Others;
 
 use super::job::Job;

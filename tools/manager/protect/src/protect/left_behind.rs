@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use repl_base::Failure;
 use repl_base::system::tree;
-use repl_cluster::config::service::VolumeMount;
+use repl_cluster::manager::config::service::VolumeMount;
 use repl_service::files::store;
 use repl_service::manifest;
 

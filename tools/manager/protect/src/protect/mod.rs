@@ -48,8 +48,8 @@ use repl_base::procedure::{self, Consent, Procedure, Process, Rescue, refused, u
 use repl_base::ui::output::to_json;
 use repl_cluster::admin::client::status_of;
 use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::manager::node::protection::lock_path;
 use repl_cluster::node::pacemaker;
-use repl_cluster::node::protection::lock_path;
 
 pub use args::ProtectArgs;
 use facts::Milestone;

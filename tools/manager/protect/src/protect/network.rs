@@ -2,7 +2,7 @@
 
 use repl_base::Failure;
 use repl_base::system::programs::{ask, change};
-use repl_cluster::config::service::{ServiceConfig, VirtualAddress};
+use repl_cluster::manager::config::service::{ServiceConfig, VirtualAddress};
 use repl_failover::{announce, interfaces, source};
 
 /// Returns the virtual addresses that this host has now, each with its interface. Refuses an

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use repl_base::system::anchor::Anchor;
-use repl_cluster::config::service::Probe;
+use repl_cluster::manager::config::service::Probe;
 use repl_service::protocols::asterisk::transports::{
     self, PROBE_ENDPOINT as NAME, PROBE_SECTION as SECTION,
 };

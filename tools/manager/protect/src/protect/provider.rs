@@ -1,8 +1,8 @@
 //! The option `--provider`, and the checks for an address that a provider routes.
 
 use repl_base::Failure;
-use repl_cluster::config::provider::Provider;
-use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::manager::config::provider::Provider;
+use repl_cluster::manager::config::service::ServiceConfig;
 use repl_failover::provider::run;
 use supervisor::{Call, Reply};
 

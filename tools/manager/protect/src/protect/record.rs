@@ -7,11 +7,11 @@ use std::path::PathBuf;
 
 use repl_base::Failure;
 use repl_base::system::tree::cannot;
-use repl_cluster::admin::inventory::{Spares, Step};
 use repl_cluster::config::Node;
-use repl_cluster::config::service::VirtualAddress;
 use repl_cluster::host::{bounded, durable};
-use repl_cluster::node::protection::record_path;
+use repl_cluster::manager::admin::inventory::{Spares, Step};
+use repl_cluster::manager::config::service::VirtualAddress;
+use repl_cluster::manager::node::protection::record_path;
 use repl_service::uncopied::Uncopied;
 use serde::{Deserialize, Serialize};
 

@@ -6,7 +6,7 @@ use repl_base::system::paths::real;
 use repl_base::ui::when::Clock;
 use repl_cluster::admin::client::status_of;
 use repl_cluster::config::Config;
-use repl_cluster::node::protection::read_parts;
+use repl_cluster::manager::node::protection::read_parts;
 use repl_operate::unapplied::Pending;
 use sha2::{Digest, Sha256};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use repl_base::Failure;
 use repl_base::nodes::idle::{self, IdleWait};
 use repl_base::procedure::check_interrupt;
-use repl_cluster::admin::service::CallCount;
+use repl_cluster::manager::admin::service::CallCount;
 use repl_failover::count_calls;
 use repl_service::audit::{self, Stance, Subject};
 use repl_service::containers;

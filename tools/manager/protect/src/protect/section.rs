@@ -7,7 +7,7 @@ use repl_base::Failure;
 use repl_base::system::anchor::{self, Anchor};
 use repl_base::system::paths::real;
 use repl_cluster::config::Config;
-use repl_cluster::config::service::{ServiceConfig, VirtualAddress, full_unit_name};
+use repl_cluster::manager::config::service::{ServiceConfig, VirtualAddress, full_unit_name};
 use repl_service::files::class::is_below;
 use repl_service::files::lists;
 use repl_service::protocols;

@@ -8,10 +8,10 @@ mod own;
 use std::net::{IpAddr, SocketAddr};
 
 use repl_base::Failure;
-use repl_cluster::admin::inventory::{Query, Spares, Step};
-use repl_cluster::config::service::VirtualAddress;
 use repl_cluster::config::{Node, NodeRole};
-use repl_cluster::node::protection::spares_of;
+use repl_cluster::manager::admin::inventory::{Query, Spares, Step};
+use repl_cluster::manager::config::service::VirtualAddress;
+use repl_cluster::manager::node::protection::spares_of;
 use repl_cluster::tls::identity::Identity;
 use repl_failover::interfaces;
 use repl_service::hosts::{Host, Others};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use repl_base::procedure;
-use repl_cluster::config::service::VolumeMount;
+use repl_cluster::manager::config::service::VolumeMount;
 
 use super::args::Keep;
 use super::facts::Progress;

@@ -17,7 +17,7 @@ use repl_base::system::anchor::{Anchor, Entry};
 use repl_base::system::paths::below;
 use repl_base::system::tree::{self, TreeStats, cannot};
 use repl_base::system::{confined, mounts};
-use repl_cluster::config::service::VolumeMount;
+use repl_cluster::manager::config::service::VolumeMount;
 use repl_service::files::edits::hidden;
 use repl_service::manifest::{self, PROTECT_DRAFTS as DRAFTS};
 

@@ -5,8 +5,8 @@ use std::path::Path;
 use repl_base::Failure;
 use repl_cluster::admin::Role;
 use repl_cluster::admin::client::status_of;
-use repl_cluster::admin::inventory::Step;
-use repl_cluster::config::service::VolumeMount;
+use repl_cluster::manager::admin::inventory::Step;
+use repl_cluster::manager::config::service::VolumeMount;
 use repl_failover::watchers;
 use repl_service::manifest;
 

@@ -5,10 +5,10 @@ use std::str::FromStr;
 
 use repl_base::Failure;
 use repl_cluster::admin::client::status_of;
-use repl_cluster::admin::inventory::Step;
 use repl_cluster::config::limits::UNDO_BYTES_MIN;
 use repl_cluster::config::size;
-use repl_cluster::node::protection::read_parts;
+use repl_cluster::manager::admin::inventory::Step;
+use repl_cluster::manager::node::protection::read_parts;
 use repl_service::hosts::Host;
 use repl_volume::undo::sizing::size_within;
 use toml::Table;

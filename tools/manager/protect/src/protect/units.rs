@@ -7,7 +7,7 @@ use std::time::Duration;
 use repl_base::Failure;
 use repl_base::system::systemd::{self, Property, unit_is};
 use repl_base::system::tree;
-use repl_cluster::node::protection::load_state;
+use repl_cluster::manager::node::protection::load_state;
 use repl_service::containers::{Name, Project};
 use repl_service::lingering;
 use serde::{Deserialize, Serialize};

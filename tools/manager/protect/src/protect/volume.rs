@@ -18,7 +18,7 @@ use repl_base::system::programs::{UNLIMITED, make_change, within};
 use repl_base::system::tree::cannot;
 use repl_cluster::admin::client::Client;
 use repl_cluster::admin::hold;
-use repl_cluster::config::service::VolumeMount;
+use repl_cluster::manager::config::service::VolumeMount;
 use repl_volume::{attach, mount};
 
 use super::by_hand;

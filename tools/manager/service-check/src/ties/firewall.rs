@@ -8,7 +8,7 @@ use std::path::Path;
 use repl_cluster::admin::Code;
 use repl_cluster::admin::problem::Problem;
 use repl_cluster::config::Config;
-use repl_cluster::config::service::{ServiceConfig, VirtualAddress};
+use repl_cluster::manager::config::service::{ServiceConfig, VirtualAddress};
 use servers::Firewall;
 
 /// `spares` are the addresses that the config is about to get.

@@ -16,10 +16,10 @@ use std::time::{Duration, Instant};
 use nix::libc;
 use procfs::process::{FDTarget, Process, Stat, StatFlags};
 use procfs::{Current, LoadAverage};
-use repl_cluster::config::service::ServiceConfig;
-use repl_cluster::host::account;
 use repl_cluster::host::path_watch::PathWatch;
-use repl_cluster::node::service_run;
+use repl_cluster::manager::config::service::ServiceConfig;
+use repl_cluster::manager::host::account;
+use repl_cluster::manager::node::service_run;
 use rustix::process::Signal;
 use servers::asterisk::{CONFIG, FREEPBX_UNIT, PROGRAM, UNIT};
 

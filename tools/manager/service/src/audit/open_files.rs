@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::io;
 
 use repl_base::system::descriptors::{self, Target};
-use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::manager::config::service::ServiceConfig;
 
 use super::super::processes::Port;
 use super::pace::Pace;

@@ -6,8 +6,8 @@
 use std::path::{Path, PathBuf};
 
 use repl_base::system::{mounts, processes};
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::host::mount_table::{self, Mount};
+use repl_cluster::manager::config::service::ServiceConfig;
 
 use super::super::record::Record;
 pub(super) use crate::files::class::is_scratch;

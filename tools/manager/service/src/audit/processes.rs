@@ -8,7 +8,7 @@ use std::{fs, io};
 use procfs::process::{self as proc, Stat, StatFlags};
 use repl_base::system::processes;
 use repl_base::system::shortage::{self, or_gone};
-use repl_cluster::config::service::Probe;
+use repl_cluster::manager::config::service::Probe;
 
 use super::super::containers::id_in;
 use super::super::processes::Port;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use repl_base::text;
-use repl_cluster::config::service::Probe;
 use repl_cluster::host::shell::quoted;
+use repl_cluster::manager::config::service::Probe;
 
 use super::super::containers::project::BLUEPRINTS_DIR;
 use super::super::containers::{Container, DOCKER_UNIT, Engine, unchecked};

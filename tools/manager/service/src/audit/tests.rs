@@ -1,7 +1,7 @@
 use std::rc::Rc;
 
-use repl_cluster::config::service::VolumeMount;
 use repl_cluster::host::mount_table;
+use repl_cluster::manager::config::service::VolumeMount;
 
 use super::asterisk::Launch;
 use super::processes::OpenFile;
@@ -283,7 +283,11 @@ fn a_host_that_cannot_be_read_is_neither_clean_nor_a_standby() {
             repl_base::system::shortage::or_gone(procfs::net::udp6()).unwrap_err();
             assert!(!is_standby());
         });
-        std::fs::write(repl_cluster::node::service_run::path(dir.path()), "{").unwrap();
+        std::fs::write(
+            repl_cluster::manager::node::service_run::path(dir.path()),
+            "{",
+        )
+        .unwrap();
         Subject::current(&declared, dir.path()).unwrap_err();
         assert!(!is_standby());
     });

@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use repl_base::system::mutex::lock;
 use repl_base::system::step::{self, Cancel};
-use repl_cluster::admin::service::ServiceReport;
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::path_watch::PathWatch;
-use repl_cluster::node::service_run;
+use repl_cluster::manager::admin::service::ServiceReport;
+use repl_cluster::manager::config::service::ServiceConfig;
+use repl_cluster::manager::node::service_run;
 
 use super::super::containers::{self, Container, Engine};
 use super::super::record::Record;

@@ -10,9 +10,9 @@ use repl_base::Failure;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::tree::{self, cannot};
 use repl_base::system::watched::Stop;
-use repl_cluster::admin::inventory::{Account, Kind, Traits};
 use repl_cluster::config::is_name;
 use repl_cluster::host::{bounded, durable};
+use repl_cluster::manager::admin::inventory::{Account, Kind, Traits};
 use serde::{Deserialize, Serialize};
 
 use super::restic::{Entry, Repository};

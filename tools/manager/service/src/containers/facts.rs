@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use repl_base::system::{paths, step};
-use repl_cluster::admin::facts::containers::{self as fact, Containers, Form, Image, Used};
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::host::path_watch::PathWatch;
-use repl_cluster::node::service_run;
+use repl_cluster::manager::admin::containers::{self as fact, Containers, Form, Image, Used};
+use repl_cluster::manager::config::service::ServiceConfig;
+use repl_cluster::manager::node::service_run;
 use serde_json::json;
 
 use super::super::record::Record;

@@ -16,7 +16,7 @@ mod upkeep;
 use std::path::{Path, PathBuf};
 
 use repl_base::system::step;
-use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::manager::config::service::ServiceConfig;
 use serde_json::json;
 
 use super::{Container, Engine, api, in_start_order, wrappers};

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use repl_cluster::config::Node;
-use repl_cluster::config::service::{ServiceConfig, is_host_identity};
+use repl_cluster::manager::config::service::{ServiceConfig, is_host_identity};
 
 use crate::systems::roots;
 

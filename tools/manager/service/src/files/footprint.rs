@@ -26,9 +26,9 @@ use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use repl_base::system::shortage;
-use repl_cluster::admin::inventory::Kind;
 use repl_cluster::config::Node;
 use repl_cluster::host::{bounded, durable};
+use repl_cluster::manager::admin::inventory::Kind;
 use serde::{Deserialize, Serialize};
 
 use super::class::Site;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use repl_base::Failure;
 use repl_base::system::mounts;
-use repl_cluster::config::service::{ServiceConfig, has_host_identity};
+use repl_cluster::manager::config::service::{ServiceConfig, has_host_identity};
 use toml_edit::{Array, DocumentMut};
 
 use super::carry::{self, proposal};

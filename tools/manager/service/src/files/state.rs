@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 
 use nix::libc;
 use repl_base::system::anchor::{open_plain, path_of};
-use repl_cluster::admin::inventory::Kind as IdKind;
-use repl_cluster::node::protection::{id_of, name_of};
+use repl_cluster::manager::admin::inventory::Kind as IdKind;
+use repl_cluster::manager::node::protection::{id_of, name_of};
 use rustix::fs::{AtFlags, Gid, ResolveFlags, Uid, XattrFlags};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 
 use repl_base::system::anchor::{Anchor, Entry, path_of, unused_name};
 use repl_base::system::paths::entries_in;
-use repl_cluster::config::service::VolumeMount;
 use repl_cluster::host::{bounded, durable};
+use repl_cluster::manager::config::service::VolumeMount;
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

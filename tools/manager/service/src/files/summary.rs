@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 
 use repl_base::Failure;
 use repl_cluster::admin::client::Client;
-use repl_cluster::admin::files::{Stamp, summary_path};
 use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::bounded;
+use repl_cluster::manager::admin::files::{Stamp, summary_path};
 use serde::{Deserialize, Serialize};
 
 use super::edits::Outline;

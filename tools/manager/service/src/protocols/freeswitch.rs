@@ -15,7 +15,7 @@ pub mod settings;
 pub mod store;
 mod xml;
 
-use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::manager::config::service::ServiceConfig;
 pub use servers::freeswitch::{DATABASE_DIR, SETTINGS_DIR, UNIT};
 
 use super::{CallConsole, total};

@@ -11,8 +11,8 @@ use std::time::Duration;
 use nix::unistd::{Uid, User};
 use repl_base::system::paths::paths_in;
 use repl_base::system::step;
-use repl_cluster::host::account;
-use repl_cluster::host::units::find_program;
+use repl_cluster::manager::host::account;
+use repl_cluster::manager::host::units::find_program;
 use servers::{Profile, Source};
 
 pub use crate::protocols::file_text;

@@ -114,7 +114,7 @@ pub fn over_ip(sockets: &[Socket]) -> Vec<Connection> {
 mod tests {
     use std::os::unix::net::{UnixListener, UnixStream};
 
-    use repl_cluster::admin::offer::Transport;
+    use repl_cluster::manager::admin::offer::Transport;
 
     use super::*;
 

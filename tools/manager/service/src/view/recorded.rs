@@ -5,7 +5,7 @@
 
 use repl_base::system::descriptors::Target;
 use repl_base::system::systemd::{Properties, Property};
-use repl_cluster::admin::offer::Transport;
+use repl_cluster::manager::admin::offer::Transport;
 
 use super::processes::relative_group;
 use super::sockets::{self, UnixListeners};

@@ -12,7 +12,7 @@ use procfs::net::{TcpNetEntries, UnixNetEntries, UnixState};
 use procfs::{FromBufRead, FromBufReadSI};
 use repl_base::system::shortage::or_absent;
 use repl_base::system::{netlink, processes};
-use repl_cluster::admin::offer::Transport;
+use repl_cluster::manager::admin::offer::Transport;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Socket {

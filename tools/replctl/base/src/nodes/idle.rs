@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use repl_cluster::admin::service::{CallCount, Phase, ServiceReport};
+use repl_cluster::manager::admin::service::{CallCount, Phase, ServiceReport};
 
 use crate::ui::output::calls;
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 use repl_cluster::admin::client::Client;
 use repl_cluster::admin::feed::{self, Look};
 use repl_cluster::admin::protocol::{Request, Response};
-use repl_cluster::admin::service::{ServiceRequest, ServiceView};
 use repl_cluster::admin::{Connection, DiskState, Judgement, Role, Silence, SilenceKind, Status};
 use repl_cluster::config::{Config, Node, NodeRole};
+use repl_cluster::manager::admin::service::{ServiceRequest, ServiceView};
 use repl_cluster::startup;
 
 use crate::Failure;

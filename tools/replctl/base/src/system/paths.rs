@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use repl_cluster::host::settings;
+use repl_cluster::manager::host::settings;
 
 /// The most of another program's settings file that is read. That holds about 20,000 phones.
 const SETTINGS_BYTES_MAX: u64 = 32 << 20;

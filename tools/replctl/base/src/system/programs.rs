@@ -11,7 +11,7 @@ use repl_cluster::config::{Config, Node};
 use repl_cluster::host::packages::how_to_install;
 use repl_cluster::host::runner::{Runner, file_with};
 use repl_cluster::host::shell::quoted;
-use repl_cluster::host::units::find_program;
+use repl_cluster::manager::host::units::find_program;
 
 use crate::Failure;
 

@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use nix::sys::statvfs::statvfs;
-use repl_cluster::admin::inventory::Kind;
 use repl_cluster::config::size;
 use repl_cluster::host::durable;
 use repl_cluster::host::runner::Runner;
+use repl_cluster::manager::admin::inventory::Kind;
 use rustix::fs::ResolveFlags;
 use rustix::io::Errno;
 

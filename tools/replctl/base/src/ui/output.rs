@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use console::measure_text_width as width;
-use repl_cluster::admin::service::CallShare;
+use repl_cluster::manager::admin::service::CallShare;
 
 use crate::{Failure, text};
 

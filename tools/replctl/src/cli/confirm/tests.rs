@@ -18,7 +18,7 @@ fn status(membership: Option<&str>, peers: &[(&str, &str, &str)]) -> Status {
 
 fn costs_quorum(status: &Status, peer: &str) -> bool {
     let site = repl_testing::Site::new("abc");
-    super::costs_quorum(&site.config, &status.clone().into(), peer)
+    super::costs_quorum(&site.config, &status.clone(), peer)
 }
 
 #[test]

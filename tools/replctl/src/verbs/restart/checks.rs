@@ -6,9 +6,9 @@ use repl_base::Failure;
 use repl_base::nodes::queries::{ask_all, judge, service_view};
 use repl_base::system::programs::poll;
 use repl_cluster::admin::client::status_of;
-use repl_cluster::admin::service::{Phase, ServiceView};
 use repl_cluster::admin::{ExitCode, Role, Status, Stopping};
 use repl_cluster::config::{Config, Node};
+use repl_cluster::manager::admin::service::{Phase, ServiceView};
 use repl_cluster::node::{pacemaker, running};
 use repl_failover as failover;
 use repl_service::update_step::{refused_peers, update_first};
@@ -235,13 +235,13 @@ mod tests {
         for peer in &mut status.peers {
             peer.membership = Some(Membership::Member);
         }
-        assert!(!keeps_majority(&status.clone().into(), &["pbx-b"]));
-        assert!(keeps_majority(&status.clone().into(), &["pbx-c"]));
+        assert!(!keeps_majority(&status.clone(), &["pbx-b"]));
+        assert!(keeps_majority(&status.clone(), &["pbx-c"]));
         status.peers[1].connection = Connection::Connected;
-        assert!(keeps_majority(&status.clone().into(), &["pbx-b"]));
+        assert!(keeps_majority(&status.clone(), &["pbx-b"]));
         status.peers[1].membership = Some(Membership::Out);
-        assert!(!keeps_majority(&status.clone().into(), &["pbx-b"]));
-        assert!(keeps_majority(&status.clone().into(), &["pbx-c"]));
+        assert!(!keeps_majority(&status.clone(), &["pbx-b"]));
+        assert!(keeps_majority(&status.clone(), &["pbx-c"]));
     }
 
     #[test]
@@ -289,7 +289,7 @@ mod tests {
         ] {
             (status.membership, status.peers[0].membership) = (Some(own), Some(Membership::Member));
             (status.peers[1].membership, status.peers[1].connection) = (Some(third), connection);
-            let checked = check_majority(&site.config, site.node(), &status.clone().into());
+            let checked = check_majority(&site.config, site.node(), &status.clone());
             assert_eq!(checked.is_ok(), may_restart, "{own}, {third}, {connection}");
         }
     }
@@ -303,7 +303,7 @@ mod tests {
         for (primary, may_restart) in [("pbx-a", true), ("pbx-b", false)] {
             status.primary = Some(primary.into());
             assert_eq!(
-                peers::check((&site.config, None), site.node(), &status.clone().into()).is_ok(),
+                peers::check((&site.config, None), site.node(), &status.clone()).is_ok(),
                 may_restart
             );
         }
@@ -311,7 +311,7 @@ mod tests {
 
     #[test]
     fn only_a_running_service_without_a_move_of_this_term_permits_a_restart() {
-        use repl_cluster::admin::service::{Move, ServiceReport};
+        use repl_cluster::manager::admin::service::{Move, ServiceReport};
 
         let site = repl_testing::Site::new("a");
         for (phase, planned_in, has_keeper, may_restart) in [

@@ -4,7 +4,7 @@ use repl_base::Failure;
 use repl_base::procedure::{Process, Rescue, Runtime};
 use repl_base::ui::when::Clock;
 use repl_cluster::admin::client::status_of;
-use repl_cluster::admin::placement::{Orders, Switch};
+use repl_cluster::manager::admin::placement::{Orders, Switch};
 use repl_operate::relocate::orders;
 
 use super::site::{Site, lock_path};

@@ -307,9 +307,9 @@ fn format_node(
         let _ = std::fs::remove_file(file.path(node));
     }
     // A new cluster starts without orders, and a replaced node gets them from its peers.
-    let _ = std::fs::remove_file(repl_cluster::admin::placement::Orders::path(node));
-    let _ = std::fs::remove_file(repl_cluster::admin::offer::record_path(node));
-    let _ = std::fs::remove_file(repl_cluster::admin::offer::failure_path(node));
+    let _ = std::fs::remove_file(repl_cluster::manager::admin::placement::Orders::path(node));
+    let _ = std::fs::remove_file(repl_cluster::manager::admin::offer::record_path(node));
+    let _ = std::fs::remove_file(repl_cluster::manager::admin::offer::failure_path(node));
     let mut rollback = Rollback::default();
     for (store, bytes) in &stores {
         if release.is_none() {

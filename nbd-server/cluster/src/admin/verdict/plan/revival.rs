@@ -1,9 +1,9 @@
 //! While the phones are down, moves the causes whose commands bring them back to the top.
 
-use crate::admin::service::Phase;
 use crate::admin::verdict::cluster_view::{ClusterView, Service};
 use crate::admin::verdict::{Cause, Urgency, outage};
 use crate::admin::{Advice, Code};
+use crate::manager::admin::service::Phase;
 
 /// The faults that keep a node's copy or vote from counting.
 const OF_NODE: [Code; 4] = [

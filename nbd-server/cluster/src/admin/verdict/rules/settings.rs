@@ -2,12 +2,12 @@
 
 use super::{Cause, Found, Host, Pair, Unknown, differing};
 use crate::admin::facts::topics::{CONFIG_FILE, ConfigFile, LOADED, NOT_ENABLED, SUPERVISOR};
-use crate::admin::inventory::Step;
 use crate::admin::verdict::harm::Harm;
 use crate::admin::{Advice, Code, repairs};
 use crate::config::Config;
 use crate::config::history::Digest;
 use crate::host::shell::quoted;
+use crate::manager::admin::inventory::Step;
 
 /// Whether `replctl adjust --all` has installed `newer`, and has not reached the host with `older`.
 fn supersedes(newer: &ConfigFile, older: &ConfigFile) -> bool {

@@ -8,10 +8,10 @@ use serde::de::DeserializeOwned;
 use super::*;
 use crate::admin::facts::topics::*;
 use crate::admin::facts::{Facts, Topic, encode};
-use crate::admin::inventory::{ServerTraits, Step};
-use crate::admin::service::Phase;
 use crate::admin::{Advice, Code, Finding, Severity};
 use crate::config::history::Digest;
+use crate::manager::admin::inventory::{ServerTraits, Step};
+use crate::manager::admin::service::Phase;
 
 const SERVICE: &str =
     "[notify]\ncommand = '/n'\n[service]\nmount = { db = '/srv/pbx' }\naddress = '192.0.2.10/24'\n";

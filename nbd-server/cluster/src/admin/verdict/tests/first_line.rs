@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::admin::facts::topics::PACEMAKER;
-use crate::admin::service::Phase;
+use crate::manager::admin::service::Phase;
 
 const FENCE: &str = "[fencing]\nhandler = '/fence'\n";
 

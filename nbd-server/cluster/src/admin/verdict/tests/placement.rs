@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::admin::finding::ServiceState;
-use crate::admin::networks;
-use crate::admin::placement::Attachment;
-use crate::admin::service::{Phase, ServiceReport, ServiceView};
+use crate::manager::admin::networks;
+use crate::manager::admin::placement::Attachment;
+use crate::manager::admin::service::{Phase, ServiceReport, ServiceView};
 
 /// Returns two hosts that both have this finding, and a witness.
 fn ordered(finding: fn(&Config, &str) -> Finding, phase: Phase) -> Scene {
@@ -226,7 +226,7 @@ fn a_declared_service_is_down_while_its_host_lacks_auto_failover() {
 
 #[test]
 fn a_working_service_stays_unless_the_standby_has_access_to_the_provider() {
-    use crate::admin::placement::{Access, Route, Routing};
+    use crate::manager::admin::placement::{Access, Route, Routing};
     let fails = || Access::Fails("refused".to_owned());
     for (route, accesses, health, may_stop, may_move) in [
         (
@@ -284,9 +284,11 @@ fn a_working_service_stays_unless_the_standby_has_access_to_the_provider() {
             .into_iter()
             .zip(accesses)
         {
-            for finding in
-                crate::admin::provider::findings(&scene.config, name, &Routing { route, access })
-            {
+            for finding in crate::manager::admin::provider::findings(
+                &scene.config,
+                name,
+                &Routing { route, access },
+            ) {
                 scene.finds(name, finding);
             }
             scene.report(name).service.get_or_insert_default().down = route == Route::Elsewhere;

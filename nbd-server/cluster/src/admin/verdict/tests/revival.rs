@@ -1,9 +1,9 @@
 //! The command that brings the phones back comes first, whatever else is wrong.
 
 use super::*;
-use crate::admin::placement::{Access, Route, Routing};
-use crate::admin::provider;
-use crate::admin::service::Phase;
+use crate::manager::admin::placement::{Access, Route, Routing};
+use crate::manager::admin::provider;
+use crate::manager::admin::service::Phase;
 
 /// Changes a cluster, whose last node is given.
 type Fault = fn(&mut Scene, &str);

@@ -68,7 +68,7 @@ fn a_host_that_has_missed_the_revert_is_told_only_to_revert() {
         ..ConfigFile::default()
     };
     let protected = ConfigFile {
-        step: crate::admin::inventory::Step::Protected,
+        step: crate::manager::admin::inventory::Step::Protected,
         storage_digest: Some(1),
         ..ConfigFile::default()
     };

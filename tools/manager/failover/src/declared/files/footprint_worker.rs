@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use repl_base::system::mutex::lock;
-use repl_cluster::admin::files::{FilesReport, Stamp};
 use repl_cluster::admin::{Code, Finding, Severity};
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::host::path_watch::PathWatch;
+use repl_cluster::manager::admin::files::{FilesReport, Stamp};
+use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::files::class::Site;
 use repl_service::files::edits;
 use repl_service::files::footprint::{Examiner, Footprint};

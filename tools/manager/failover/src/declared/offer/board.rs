@@ -7,11 +7,11 @@ use std::thread::Thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use repl_base::system::mutex::lock;
-use repl_cluster::admin::offer::{OfferReport, Task};
-use repl_cluster::admin::placement::Route;
-use repl_cluster::admin::service::{Phase, ServiceReport};
 use repl_cluster::admin::{Code, Finding, Severity};
-use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::manager::admin::offer::{OfferReport, Task};
+use repl_cluster::manager::admin::placement::Route;
+use repl_cluster::manager::admin::service::{Phase, ServiceReport};
+use repl_cluster::manager::config::service::ServiceConfig;
 
 /// The parts of a host's report that concern the offer.
 #[derive(Clone, Default, PartialEq, Eq)]

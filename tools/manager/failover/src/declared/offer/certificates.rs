@@ -6,7 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use repl_cluster::admin::offer::{Port, Transport};
+use repl_cluster::manager::admin::offer::{Port, Transport};
 use repl_cluster::tls::served::{Certificate, Closing};
 use repl_service::offer::findings::is_overdue;
 use repl_service::offer::{Answers, Item, Look, State};

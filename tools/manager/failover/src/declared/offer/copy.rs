@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 
-use repl_cluster::admin::offer::record_path;
 use repl_cluster::admin::protocol::Request;
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::{bounded, durable};
+use repl_cluster::manager::admin::offer::record_path;
 use repl_service::files::summary::{fetch_text, write_private};
 use repl_service::offer::Record;
 

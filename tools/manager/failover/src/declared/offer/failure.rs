@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use repl_cluster::admin::offer::failure_path;
 use repl_cluster::config::Node;
 use repl_cluster::host::durable;
+use repl_cluster::manager::admin::offer::failure_path;
 use repl_service::say;
 
 pub(super) struct FailureMark {

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use nix::libc::{
     self, BPF_B, BPF_H, BPF_IMM, BPF_IND, BPF_JEQ, BPF_JMP, BPF_LD, BPF_LDX, BPF_MSH, BPF_RET,
 };
-use repl_cluster::admin::offer::{Knocks, Port, Transport};
+use repl_cluster::manager::admin::offer::{Knocks, Port, Transport};
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
 use super::board::Link;

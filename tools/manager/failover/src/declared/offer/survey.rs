@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use repl_base::system::processes;
 use repl_cluster::admin::Finding;
-use repl_cluster::admin::offer::{Outcome, Port};
 use repl_cluster::config::Node;
-use repl_cluster::config::service::{Probe, ServiceConfig};
+use repl_cluster::manager::admin::offer::{Outcome, Port};
+use repl_cluster::manager::config::service::{Probe, ServiceConfig};
 use repl_service::offer::compare::{Comparison, ENTRIES_MAX, PATIENCE};
 use repl_service::offer::{Answers, Item, Look, Record, State, findings, tcp, udp};
 use repl_service::ports::{Sockets, bears_knock};

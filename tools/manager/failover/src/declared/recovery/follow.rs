@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use repl_base::system::mutex::lock;
 use repl_base::system::{paths, step};
-use repl_cluster::admin::service::{CallShare, Outage, Remedy, ReturnedCalls};
 use repl_cluster::host::bounded;
+use repl_cluster::manager::admin::service::{CallShare, Outage, Remedy, ReturnedCalls};
 use repl_service::protocols::freeswitch::console::Console;
 use repl_service::protocols::freeswitch::returns::{Action, Attempt, RESULT_WAIT};
 use repl_service::{Clock, say};

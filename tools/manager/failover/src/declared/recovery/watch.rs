@@ -7,8 +7,8 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant, SystemTime};
 
 use repl_base::system::{programs, step};
-use repl_cluster::admin::impairment;
-use repl_cluster::admin::service::CallShare;
+use repl_cluster::manager::admin::impairment;
+use repl_cluster::manager::admin::service::CallShare;
 use repl_service::protocols::CallConsole;
 use repl_service::protocols::freeswitch::console::{Console, Legs};
 use repl_service::protocols::freeswitch::settings;

@@ -13,7 +13,7 @@ use repl_base::system::systemd::Property::{
 use repl_base::system::systemd::{self, Properties};
 use repl_cluster::admin::Code;
 use repl_cluster::admin::problem::Problem;
-use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::files::class::is_below;
 use repl_service::files::footprint::named;
 use repl_service::processes::whole_host;

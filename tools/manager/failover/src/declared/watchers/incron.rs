@@ -12,8 +12,8 @@ use repl_base::system::paths::{paths_in, settings_text};
 use repl_base::system::processes;
 use repl_base::system::programs::wait_until;
 use repl_base::system::systemd::SYSTEMCTL;
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::host::bounded;
+use repl_cluster::manager::config::service::ServiceConfig;
 
 use super::others::{FileId, watched};
 use super::{is_affected, is_mentioned, run, state_of};

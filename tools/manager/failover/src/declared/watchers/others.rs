@@ -10,8 +10,8 @@ use nix::sys::stat::makedev;
 use repl_base::system::paths::{paths_in, settings_text};
 use repl_base::system::processes;
 use repl_cluster::admin::problem::Problem;
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::host::shell::quoted;
+use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::processes::whole_host;
 use repl_service::view;
 
@@ -173,7 +173,7 @@ pub(super) fn cron_jobs(service: &ServiceConfig) -> Option<Problem> {
 
 #[cfg(test)]
 mod tests {
-    use repl_cluster::config::service::VolumeMount;
+    use repl_cluster::manager::config::service::VolumeMount;
 
     use super::*;
 

@@ -12,7 +12,7 @@ use netlink_packet_route::route::{
 };
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use repl_base::system::netlink;
-use repl_cluster::config::service::VirtualAddress;
+use repl_cluster::manager::config::service::VirtualAddress;
 
 /// The last place before the main table's rule, so that the host's own rules stay in force.
 const RULE_PRIORITY: u32 = 32765;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use repl_base::Failure;
 use repl_base::system::programs::{wait_until, within};
 use repl_base::ui::output::say;
-use repl_cluster::admin::offer::Work;
-use repl_cluster::admin::service::{Outage, Remedy, ServiceReport};
+use repl_cluster::manager::admin::offer::Work;
+use repl_cluster::manager::admin::service::{Outage, Remedy, ServiceReport};
 
 use super::faults::{self, Known};
 use crate::relocate::nodes::{NodeAnswer, Nodes};

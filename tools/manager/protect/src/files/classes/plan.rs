@@ -1,7 +1,7 @@
 //! Decides which paths change their class. Nothing here does I/O.
 
 use repl_base::Failure;
-use repl_cluster::config::service::is_host_identity;
+use repl_cluster::manager::config::service::is_host_identity;
 use repl_operate::rollout::ClassChange;
 use repl_service::files::carry::proposal::Proposal;
 use repl_service::files::class::{Class, Site};
@@ -39,7 +39,7 @@ pub(super) fn edit(site: Site<'_>, list: List, found: Paths) -> Result<ClassChan
 
 #[cfg(test)]
 mod tests {
-    use repl_cluster::config::service::{ServiceConfig, VolumeMount};
+    use repl_cluster::manager::config::service::{ServiceConfig, VolumeMount};
 
     use super::*;
 

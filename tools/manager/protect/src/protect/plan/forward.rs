@@ -1,7 +1,7 @@
 //! The plans that protect a service: on the host with the data, and on each further host.
 
 use repl_base::Failure;
-use repl_cluster::admin::inventory::Step as Stage;
+use repl_cluster::manager::admin::inventory::Step as Stage;
 
 use super::{
     Plan, Request, Route, begin, begin_on_standby, check_orders, has_been_supervised,

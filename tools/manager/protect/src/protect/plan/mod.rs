@@ -12,7 +12,7 @@ mod tests;
 mod way_back;
 
 use repl_base::{Failure, procedure};
-use repl_cluster::admin::inventory::Step as Stage;
+use repl_cluster::manager::admin::inventory::Step as Stage;
 
 use super::args::Keep;
 use super::facts::{Facts, Order, Peer, Progress, Service};

@@ -2,8 +2,8 @@
 
 use repl_base::Failure;
 use repl_base::procedure::Procedure;
-use repl_cluster::admin::inventory::Step as Stage;
-use repl_cluster::config::service::VolumeMount;
+use repl_cluster::manager::admin::inventory::Step as Stage;
+use repl_cluster::manager::config::service::VolumeMount;
 use repl_testing::model::{self, Accident, Model, interrupt_everywhere};
 
 use super::{Plan, Request};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use repl_base::Failure;
-use repl_cluster::admin::inventory::Step as Stage;
+use repl_cluster::manager::admin::inventory::Step as Stage;
 
 use super::{
     Plan, Route, begin, begin_on_standby, check_orders, has_been_supervised, is_declared_elsewhere,

@@ -3,7 +3,7 @@
 //! `auto-failover` is always safe, because it needs the lease and obeys the operator's orders. The
 //! local units start only with the newest data, and only if no other host can run the service.
 
-use repl_cluster::admin::inventory::Step as Stage;
+use repl_cluster::manager::admin::inventory::Step as Stage;
 
 use super::{Plan, check_orders, forward, is_shared, revert, server};
 use crate::protect::facts::{Facts, Milestone, Progress};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use repl_cluster::admin::inventory::Step as Stage;
-use repl_cluster::admin::placement::Orders;
-use repl_cluster::admin::service::Phase;
+use repl_cluster::manager::admin::inventory::Step as Stage;
+use repl_cluster::manager::admin::placement::Orders;
+use repl_cluster::manager::admin::service::Phase;
 use repl_service::backups::description::Volume;
 use serde::{Deserialize, Serialize};
 

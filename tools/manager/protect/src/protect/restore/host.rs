@@ -5,10 +5,10 @@ use std::path::Path;
 
 use repl_base::Failure;
 use repl_base::system::tree::TreeStats;
-use repl_cluster::admin::inventory::{Kind, Query};
-use repl_cluster::config::service::full_unit_name;
 use repl_cluster::host::shell::quoted;
-use repl_cluster::node::protection::{id_of, traits_of};
+use repl_cluster::manager::admin::inventory::{Kind, Query};
+use repl_cluster::manager::config::service::full_unit_name;
+use repl_cluster::manager::node::protection::{id_of, traits_of};
 use repl_service::backups::description::{Description, Setting};
 use repl_service::hosts::noun;
 

@@ -32,7 +32,7 @@ use repl_base::system::tree::cannot;
 use repl_cluster::admin::client::status_of;
 use repl_cluster::config::backup::Method;
 use repl_cluster::config::{Config, Node, NodeRole};
-use repl_cluster::node::protection::lock_path;
+use repl_cluster::manager::node::protection::lock_path;
 use repl_service::backups::choice::{Reader, Refusal};
 use repl_service::backups::restic::default_file;
 use repl_service::backups::snapshot::Origin;

@@ -11,7 +11,7 @@ use repl_base::system::paths::below;
 use repl_base::system::{programs, systemd};
 use repl_base::ui::when::Clock;
 use repl_cluster::admin::client::status_of;
-use repl_cluster::admin::placement::Orders;
+use repl_cluster::manager::admin::placement::Orders;
 use repl_cluster::node::pacemaker;
 use repl_cluster::tls::identity::replctl;
 use repl_service::backups::choice::Reader;

@@ -7,7 +7,7 @@ pub(super) mod settings;
 mod texts;
 
 use repl_base::Failure;
-use repl_cluster::admin::inventory::Step as Stage;
+use repl_cluster::manager::admin::inventory::Step as Stage;
 
 use super::args::Request;
 use super::facts::{Backup, Facts, Setup, User, aside};

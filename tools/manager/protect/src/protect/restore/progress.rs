@@ -1,7 +1,7 @@
 //! The durable progress of a restore, which is a part of `protect`'s record.
 
-use repl_cluster::admin::inventory::Step as Stage;
-use repl_cluster::admin::placement::Switch;
+use repl_cluster::manager::admin::inventory::Step as Stage;
+use repl_cluster::manager::admin::placement::Switch;
 use serde::{Deserialize, Serialize};
 
 use super::args::Request;

@@ -1,7 +1,7 @@
 //! Fits the backup's service to a new host, with the checks and the choices of `protect`.
 
 use repl_base::Failure;
-use repl_cluster::admin::inventory::Query;
+use repl_cluster::manager::admin::inventory::Query;
 use repl_service::hosts::Others;
 
 use super::args::Network;

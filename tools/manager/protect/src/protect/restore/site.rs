@@ -7,8 +7,8 @@ use repl_base::Failure;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::tree::{self, cannot};
 use repl_cluster::config::Config;
-use repl_cluster::config::service::{ServiceConfig, VirtualAddress};
 use repl_cluster::host::bounded;
+use repl_cluster::manager::config::service::{ServiceConfig, VirtualAddress};
 use toml::{Table, Value};
 
 use super::args::Network;

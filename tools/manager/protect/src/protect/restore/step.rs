@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use repl_base::procedure;
-use repl_cluster::admin::placement::Switch;
+use repl_cluster::manager::admin::placement::Switch;
 
 use super::progress::{Progress, State};
 

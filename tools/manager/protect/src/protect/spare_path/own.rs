@@ -8,7 +8,7 @@ use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, Addres
 use repl_base::system::netlink;
 use repl_cluster::admin::problem::Problem;
 use repl_cluster::config::Node;
-use repl_cluster::config::service::VirtualAddress;
+use repl_cluster::manager::config::service::VirtualAddress;
 
 pub(super) struct Own {
     pub(super) address: VirtualAddress,

@@ -4,7 +4,7 @@
 use std::time::SystemTime;
 
 use repl_base::system::anchor::Anchor;
-use repl_cluster::admin::facts::containers::repository;
+use repl_cluster::manager::admin::containers::repository;
 use serde_json::{Value, json};
 
 use super::super::{Container, Engine, Name, api, images, short_id};

@@ -8,9 +8,9 @@ use repl_base::system::mounts;
 use repl_base::system::programs::is_in_path;
 use repl_cluster::admin::Code;
 use repl_cluster::admin::problem::Problem;
-use repl_cluster::config::service::{ServiceConfig, has_host_identity};
-use repl_cluster::host::settings;
 use repl_cluster::host::shell::quoted;
+use repl_cluster::manager::config::service::{ServiceConfig, has_host_identity};
+use repl_cluster::manager::host::settings;
 
 use super::super::{Container, of_engines, of_running_engines};
 use super::outline::Outline;

@@ -5,9 +5,9 @@ use std::path::{Component, Path, PathBuf};
 
 use repl_base::system::mounts;
 use repl_cluster::admin::problem::Problem;
-use repl_cluster::config::service::is_host_identity;
 use repl_cluster::host::mount_table::Mount;
 use repl_cluster::host::path_watch::PathWatch;
+use repl_cluster::manager::config::service::is_host_identity;
 
 use super::fault;
 use super::install::DRAFT_PREFIX;

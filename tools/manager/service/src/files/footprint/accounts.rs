@@ -7,8 +7,8 @@ use std::path::Path;
 
 use nix::unistd::{User, getgrouplist};
 use repl_base::system::shortage::or_absent;
-use repl_cluster::admin::inventory::Kind;
-use repl_cluster::node::protection::name_of;
+use repl_cluster::manager::admin::inventory::Kind;
+use repl_cluster::manager::node::protection::name_of;
 use serde::{Deserialize, Serialize};
 
 use crate::files::state::Place;

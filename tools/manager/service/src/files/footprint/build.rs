@@ -11,11 +11,11 @@ use std::time::UNIX_EPOCH;
 
 use repl_base::system::mounts;
 use repl_base::system::paths::{paths_in, settings_text};
-use repl_cluster::admin::inventory::Kind;
 use repl_cluster::host::mount_table::Mount;
 use repl_cluster::host::path_watch::PathWatch;
-use repl_cluster::node::protection::name_of;
-use repl_cluster::node::software::usual_paths;
+use repl_cluster::manager::admin::inventory::Kind;
+use repl_cluster::manager::node::protection::name_of;
+use repl_cluster::manager::node::software::usual_paths;
 
 use super::disks::Disks;
 use super::look::{Look, effective_lines};

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use repl_base::system::mounts;
-use repl_cluster::admin::inventory::Kind;
 use repl_cluster::admin::{Advice, Code, Finding, Severity};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::mount_table::Mount;
 use repl_cluster::host::path_watch::PathWatch;
-use repl_cluster::node::protection::id_of;
+use repl_cluster::manager::admin::inventory::Kind;
+use repl_cluster::manager::node::protection::id_of;
 
 use super::accounts::Account;
 use super::build::is_in_open_list;

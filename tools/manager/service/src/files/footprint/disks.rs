@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use repl_base::system::mounts;
 use repl_base::system::paths::settings_text;
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::host::fstab;
 use repl_cluster::host::mount_table::{Mount, unescape};
+use repl_cluster::manager::config::service::ServiceConfig;
 
 use crate::files::class::is_below;
 

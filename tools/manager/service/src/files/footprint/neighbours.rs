@@ -9,7 +9,7 @@ use repl_base::system::mounts;
 use repl_cluster::admin::{Advice, Code, Finding, Severity};
 use repl_cluster::host::mount_table::Mount;
 use repl_cluster::host::path_watch::PathWatch;
-use repl_cluster::node::software::usual_paths;
+use repl_cluster::manager::node::software::usual_paths;
 
 use super::{Footprint, named};
 use crate::files::certbot;

@@ -18,8 +18,8 @@ use nix::sys::fanotify::{EventFFlags, Fanotify, FanotifyEvent, InitFlags, MarkFl
 use repl_base::system::mutex::lock;
 use repl_base::system::paths::below;
 use repl_base::system::{mounts, processes, shortage, step};
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::host::mount_table::Mount;
+use repl_cluster::manager::config::service::ServiceConfig;
 
 use super::disks::Disks;
 use super::processes::Members;

@@ -4,8 +4,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use repl_cluster::admin::Severity;
-use repl_cluster::config::service::ServiceConfig;
 use repl_cluster::host::path_watch::PathWatch;
+use repl_cluster::manager::config::service::ServiceConfig;
 
 use super::*;
 use crate::files::class::{Class, Site};

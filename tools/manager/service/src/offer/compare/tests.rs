@@ -1,6 +1,6 @@
 use std::net::SocketAddr;
 
-use repl_cluster::admin::offer::Standing;
+use repl_cluster::manager::admin::offer::Standing;
 use repl_testing::assert_contains;
 
 use super::*;

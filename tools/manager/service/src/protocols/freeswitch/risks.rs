@@ -3,7 +3,7 @@
 use repl_base::system::programs;
 use repl_cluster::admin::Code;
 use repl_cluster::admin::problem::Problem;
-use repl_cluster::config::service::ServiceConfig;
+use repl_cluster::manager::config::service::ServiceConfig;
 
 use super::settings::Settings;
 use super::{SETTINGS_DIR, is_part_of, store};

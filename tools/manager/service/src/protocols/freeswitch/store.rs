@@ -15,7 +15,7 @@ use repl_base::nodes::queries::ask_each;
 use repl_base::system::anchor::Entry;
 use repl_base::system::paths::entries_in;
 use repl_base::system::{programs, step};
-use repl_cluster::host::account;
+use repl_cluster::manager::host::account;
 
 use super::repair::Call;
 use super::row::Row;

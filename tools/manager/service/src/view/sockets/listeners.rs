@@ -5,7 +5,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use netlink_packet_core::{NetlinkDeserializable, NetlinkHeader};
-use repl_cluster::admin::offer::Transport;
+use repl_cluster::manager::admin::offer::Transport;
 use zerocopy::network_endian::U16;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 

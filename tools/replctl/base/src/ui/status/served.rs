@@ -3,7 +3,7 @@
 use std::time::UNIX_EPOCH;
 
 use repl_cluster::admin::Status;
-use repl_cluster::admin::service::Phase;
+use repl_cluster::manager::admin::service::Phase;
 
 use super::backup::age;
 

@@ -58,7 +58,7 @@ fn stubborn(dir: &Path, connections: usize) -> std::thread::JoinHandle<()> {
             lines.read_line(&mut line).expect("a request");
             let answer = if line.contains("status") {
                 let status = status("Primary", true, "UpToDate", "Connected", false);
-                Response::Status(Box::new(status.into()))
+                Response::Status(Box::new(status))
             } else {
                 Response::Error(AdminError::new(ExitCode::Failed, "the disk hangs"))
             };

@@ -1,7 +1,7 @@
 //! The ways out of an interrupted restore. None of them needs the repository.
 
 use repl_base::Failure;
-use repl_cluster::admin::inventory::Step as Stage;
+use repl_cluster::manager::admin::inventory::Step as Stage;
 
 use super::{Goal, Plan, end, is_supervised, refuse, start_and_end, take_volumes, texts};
 use crate::protect::restore::args::Request;

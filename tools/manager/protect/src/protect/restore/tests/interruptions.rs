@@ -1,6 +1,6 @@
 //! Interrupts each kind of restore at each step.
 
-use repl_cluster::admin::inventory::Step as Stage;
+use repl_cluster::manager::admin::inventory::Step as Stage;
 use repl_testing::model::{self, Accident, interrupt_everywhere};
 
 use super::Scene;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use repl_base::Failure;
 use repl_base::procedure::Procedure;
-use repl_cluster::admin::inventory::Step as Stage;
-use repl_cluster::admin::service::Phase;
+use repl_cluster::manager::admin::inventory::Step as Stage;
+use repl_cluster::manager::admin::service::Phase;
 use repl_testing::model::{self, Accident, Model};
 
 use super::Scene;

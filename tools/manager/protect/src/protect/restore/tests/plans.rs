@@ -1,7 +1,7 @@
 //! The refusals, the risks and the warnings of single plans.
 
-use repl_cluster::admin::inventory::Step as Stage;
-use repl_cluster::admin::service::Phase;
+use repl_cluster::manager::admin::inventory::Step as Stage;
+use repl_cluster::manager::admin::service::Phase;
 
 use super::Scene;
 use super::model::Host;

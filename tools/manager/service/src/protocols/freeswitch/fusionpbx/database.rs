@@ -7,8 +7,8 @@ use repl_base::system::step;
 use repl_base::text::line;
 use repl_cluster::admin::Code;
 use repl_cluster::admin::problem::Problem;
-use repl_cluster::config::service::{ServiceConfig, VirtualAddress};
-use repl_cluster::host::account;
+use repl_cluster::manager::config::service::{ServiceConfig, VirtualAddress};
+use repl_cluster::manager::host::account;
 
 use super::super::host_name;
 use super::value;

@@ -1,0 +1,5 @@
+//! The service's state and software on this host.
+
+pub mod protection;
+pub mod service_run;
+pub mod software;
