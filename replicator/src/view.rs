@@ -336,12 +336,12 @@ pub struct Unapplied {
     /// The number of blocks. Never 0.
     pub blocks: u64,
     /// The known contents of the range.
-    pub holds: Holds,
+    pub contents: Contents,
 }
 
 /// The contents of a range, as far as they are known without reading it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Holds {
+pub enum Contents {
     /// The range may hold any data.
     Anything,
     /// The range reads as zeroes, and no failover can change that.

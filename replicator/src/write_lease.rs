@@ -115,7 +115,7 @@ pub enum TakeRefusal {
     NoVolume,
     /// Another node has the lease, and may still be using it (W2).
     #[error("another host has the volume: detach it there, or use --take-over")]
-    Held {
+    Owned {
         /// The owner, or `None` if the config file no longer has it.
         owner: Option<NodeId>,
         /// Whether the owner is connected to this node.

@@ -50,7 +50,7 @@ cluster_event witness-away "The Internet line is down, and the standby's \`repld
 cluster_event no-majority "The Internet line is down, and the standby loses power for 6 s" without_witness cut_standby_power 6; may silence "$no_lease"
 cluster_event supervisor-pause "\`auto-failover\` is paused for 3 s" pause_supervisor 3
 cluster_event supervisor-hang "\`auto-failover\` hangs" replace STOP replicator-failover@pbx; may silence "P4: nothing checks the lease meanwhile"
-cluster_event guard-kill "\`repl-guard\` is killed" kill_guard
+cluster_event silencer-kill "\`repl-silencer\` is killed" kill_silencer
 
 event stun-10 "The host is stopped for 10 s" stun 10; may end "$looks_dead"; doubles_address
 event cables-10 "The host's cables are pulled for 10 s" pull_cables 10; may end "$looks_dead"
@@ -199,9 +199,9 @@ suspend_for() {
 }
 pause_supervisor() { suspend_for replicator-failover@pbx CONT sleep "$1"; }
 freeze_asterisk() { suspend_for asterisk KILL outlast "$1"; }
-kill_guard() {
-    at_active 'kill -KILL $(pgrep -x repl-guard)'
-    wait_for 10 "a new guard runs" on "$active" "pgrep -x -r R,S repl-guard > /dev/null"
+kill_silencer() {
+    at_active 'kill -KILL $(pgrep -x repl-silencer)'
+    wait_for 10 "a new silencer runs" on "$active" "pgrep -x -r R,S repl-silencer > /dev/null"
 }
 
 # Asterisk's queue of records passes its high-water mark, and it then ignores new requests.

@@ -21,7 +21,7 @@ printf '[web]\nlisten = "127.0.0.1:8443"\n[web.passwords]\n' >> /etc/replicator/
 echo "a long password" | replctl web --hash-password anna | grep '^"anna"' >> /etc/replicator/pbx.toml
 systemctl restart replicator-web@pbx
 systemctl start replicator-{verify,backup}@pbx.timer
-for unit in repld replicator-{failover,guard,web}; do systemctl is-active $unit@pbx; done
+for unit in repld replicator-{failover,silencer,web}; do systemctl is-active $unit@pbx; done
 END
 run pbx-a "! grep -w cpu /sys/fs/cgroup/cgroup.subtree_control"
 run pbx-a "! grep -rE '^((Startup)?CPU(Weight|Shares|Quota)|Delegate)' /{usr/lib,etc,run}/systemd --include '*repl*' --include 'run-*.scope'"
@@ -42,7 +42,7 @@ raised() {
     on pbx-a "ps -L -N --ppid 2 -u asterisk -o cls=,ni=,comm=" |
         awk '$1 != "TS" || $2 < 0 { print $3 }' | LC_ALL=C sort -u | xargs | tee "$T/raised.log"
 }
-for_lease="guard network news opens precedence repl-guard replctl repld reporter"
+for_lease="network news opens precedence repl-silencer replctl repld reporter silencer"
 are_raised() { [ "$(raised)" = "$1" ]; }
 wait_for 20 "only the threads for the lease and the I/O are raised" are_raised "data $for_lease"
 
@@ -83,7 +83,7 @@ read -r ended silence < <(call_since "$mark")
 [ "$ended" = 0 ] || die "the call has ended"
 say "the call has lasted; its longest silence was $silence s"
 
-# The guard must not leave the kernel's threads raised, at a signal or at its last order. The test sends
+# The silencer must not leave the kernel's threads raised, at a signal or at its last order. The test sends
 # that order itself, because a stop of the service in this guest takes longer than a loan.
 run pbx-a "timeout 120 bash -ex" << 'END'
 supervisor=$(systemctl show -P MainPID replicator-failover@pbx)
@@ -92,7 +92,7 @@ end_during_loan() {
     kill -STOP "$supervisor"
     until ps -o cls= -C ksoftirqd/0 | grep FF; do sleep 0.1; done
     "$@"
-    while pgrep --runstates R,S,D -x repl-guard; do sleep 0.1; done
+    while pgrep --runstates R,S,D -x repl-silencer; do sleep 0.1; done
     ps -o cls= -C ksoftirqd/0 | grep TS
     kill -CONT "$supervisor"
 }
@@ -100,10 +100,10 @@ release() {
     perl -MSocket -e 'socket(S, AF_UNIX, SOCK_DGRAM, 0); send(S, $ARGV[1], 0, pack_sockaddr_un($ARGV[0])) or die $!' \
         "$(find /run/replicator -name guard.sock)" '{"addresses": [], "until": {"secs": 0, "nanos": 0}, "stage": "released"}'
 }
-end_during_loan kill -TERM "$(pgrep -x repl-guard)"
-# The new guard lends only after its first order.
-until guard=$(pgrep --runstates R,S -x repl-guard) && ls -l "/proc/$guard/fd" | grep pidfd; do sleep 0.1; done
+end_during_loan kill -TERM "$(pgrep -x repl-silencer)"
+# The new silencer lends only after its first order.
+until silencer=$(pgrep --runstates R,S -x repl-silencer) && ls -l "/proc/$silencer/fd" | grep pidfd; do sleep 0.1; done
 end_during_loan release
 END
-wait_for 10 "the loan is logged" grep -q "the guard raises ksoftirqd" "$T/pbx-a/share/journal"
-say "a guard that ends during a loan leaves ksoftirqd ordinary"
+wait_for 10 "the loan is logged" grep -q "the silencer raises ksoftirqd" "$T/pbx-a/share/journal"
+say "a silencer that ends during a loan leaves ksoftirqd ordinary"

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Tests the packet filter, the guard and the addresses of a declared service. Its units keep sending
+# Tests the packet filter, the silencer and the addresses of a declared service. Its units keep sending
 # to a trunk from the host's own addresses, and the trunk must receive nothing without a lease.
 . "$(dirname "$0")/../lib.sh"
 . "$here/service/service-site.sh"
@@ -44,8 +44,8 @@ run pbx-a "replctl attach data /dev/data && mkfs.ext4 -q /dev/data && replctl de
 
 reports() { [[ $(on "$1" "replctl status --json" | tee "$T/status.log") == *"$2"* ]]; }
 pid_of() { on pbx-a "systemctl show -P MainPID $1"; }
-guards() { on pbx-a "pgrep -x repl-guard"; }
-has_other_guard() { local now && now=$(guards) && [[ $now =~ ^[0-9]+$ && $now != "$1" ]]; }
+silencers() { on pbx-a "pgrep -x repl-silencer"; }
+has_other_silencer() { local now && now=$(silencers) && [[ $now =~ ^[0-9]+$ && $now != "$1" ]]; }
 has_lines() { [ "$(grep -c "$2" "$3")" -ge "$1" ]; }
 has_all_ways() { [ "$(grep -E "^(caller|part)@$1" "$trunk" | sort -u | wc -l)" = 6 ]; }
 # talks HOST: waits until the trunk gets new lines from each socket of the service
@@ -67,9 +67,9 @@ talks pbx-a
 caller=$(pid_of caller) supervisor=$(pid_of replicator-failover@pbx)
 wait_for 20 "the probe runs" test -s "$T/pbx-a/changes/probe"
 run pbx-a "! grep -vx '0 0 0' /probe"
-for pid in "$supervisor" "$(guards)"; do run pbx-a "ps -o cls=,ni= $pid | grep -E 'RR|-20' && grep 'VmLck:.*[1-9]' /proc/$pid/status"; done
+for pid in "$supervisor" "$(silencers)"; do run pbx-a "ps -o cls=,ni= $pid | grep -E 'RR|-20' && grep 'VmLck:.*[1-9]' /proc/$pid/status"; done
 ! grep -E '^CPU(Weight|Shares|Quota)' "$here"/../../tools/packaging/systemd/* || die "a unit turns on the cpu controller"
-say "the supervisor and the guard have priority, and the probe has none"
+say "the supervisor and the silencer have priority, and the probe has none"
 
 cut_cable pbx-a replication
 wait_for 20 "the addresses go" addresses_are_on ""
@@ -90,22 +90,22 @@ say "without a lease the service exchanges no packet, and its connections contin
 
 changes=$(address_history 192.0.2.10)
 for fault in "kill -KILL" "kill -STOP" "systemctl reload replicator-failover@pbx #"; do
-    guard=$(guards)
-    run pbx-a "$fault $guard"
-    wait_for 20 "the guard is replaced after $fault" has_other_guard "$guard"
+    silencer=$(silencers)
+    run pbx-a "$fault $silencer"
+    wait_for 20 "the silencer is replaced after $fault" has_other_silencer "$silencer"
 done
 [ "$(address_history 192.0.2.10)" = "$changes" ] || die "a replacement has removed the address"
-say "a killed, frozen or outdated guard is replaced"
+say "a killed, frozen or outdated silencer is replaced"
 
-guard=$(guards)
-run pbx-a "kill -STOP $supervisor $guard"
+silencer=$(silencers)
+run pbx-a "kill -STOP $supervisor $silencer"
 wait_for 20 "the kernel silences the service" is_quiet
 wait_for 20 "the kernel removes the addresses" addresses_are_on ""
-run pbx-a "kill -CONT $guard $supervisor"
+run pbx-a "kill -CONT $silencer $supervisor"
 talks pbx-a
 is_same_call
-[ "$(pid_of replicator-failover@pbx)" = "$supervisor" ] || die "the guard has blamed its own freeze on auto-failover"
-say "the service falls silent without supervisor and guard, and continues with them"
+[ "$(pid_of replicator-failover@pbx)" = "$supervisor" ] || die "the silencer has blamed its own freeze on auto-failover"
+say "the service falls silent without supervisor and silencer, and continues with them"
 
 is_second() { [[ $(on pbx-a "ip -4 -brief address show dev eth1") == *192.0.2.11/24\ 192.0.2.10/24* ]]; }
 for loss in "flush dev eth1" "delete 192.0.2.11/24 dev eth1"; do
@@ -133,16 +133,16 @@ say "another machine with the address is reported, and the neighbours are correc
 has_other_supervisor() { [[ $(pid_of replicator-failover@pbx) != @(0|"$supervisor") ]]; }
 run pbx-a "kill -STOP $supervisor"
 wait_for 20 "the hung auto-failover is replaced" has_other_supervisor
-run pbx-a "grep -A 9 'the guard has silenced' /failover.log | grep 'the guard has killed it'"
+run pbx-a "grep -A 9 'the silencer has silenced' /failover.log | grep 'the silencer has killed it'"
 talks pbx-a
-say "the guard silences the service of a hung auto-failover, and has that restarted"
+say "the silencer silences the service of a hung auto-failover, and has that restarted"
 
 run pbx-b "systemctl start replicator-failover@pbx"
 has_queue() { on pbx-a "ss -Htn dport 5000" | awk '$3 > 1 { found = 1 } END { exit !found }'; }
 cut_cable pbx-a replication
 talks pbx-b
 mend_cable pbx-a replication
-wait_for 30 "pbx-a ends its run" on pbx-a "! pgrep -x repl-guard > /dev/null"
+wait_for 30 "pbx-a ends its run" on pbx-a "! pgrep -x repl-silencer > /dev/null"
 has_queue || die "the killed service has left no data in its sockets"
 # A socket that is still filtered keeps its data through its next attempt to send.
 attempts() { on pbx-a "ss -Htno dport 5000" | grep -o 'timer:.*' | cut -d , -f 3 | xargs; }
@@ -166,5 +166,5 @@ wait_for 30 "the service on pbx-a reaches the trunk" has_all_ways pbx-a
 caller=$(pid_of caller) part=$(pid_of part)
 run pbx-a "kill -STOP $(pid_of replicator-failover@pbx)"
 wait_for 20 "the units are killed" on pbx-a "[ ! -e /proc/$caller ] && [ ! -e /proc/$part ]"
-run pbx-a "grep 'the guard cannot silence' /failover.log && systemctl is-active bystander"
-say "without the filter the service still runs, and the guard kills it"
+run pbx-a "grep 'the silencer cannot silence' /failover.log && systemctl is-active bystander"
+say "without the filter the service still runs, and the silencer kills it"

@@ -281,7 +281,7 @@ impl<B: Buffer> Clients<B> {
 
     /// Closes the batch at the end of a turn, unless it waits for more writers.
     pub(crate) fn end_batch<M: Memory<Buffer = B>>(&mut self, disk: &mut Disk<M>, now: Time) {
-        if !(self.gathering.holds(now) && self.batch.has_all_new_records()) {
+        if !(self.gathering.waits(now) && self.batch.has_all_new_records()) {
             self.batch.release(disk);
             self.gathering.on_released();
         }

@@ -59,7 +59,7 @@ pub(crate) fn check_queues(node: &Node) {
 pub(crate) fn check_hold(replica: &Replica<SimMemory>, now: Time) {
     let ends_soon = |at: Time| at.since(now) <= HOLD_NS_MAX;
     assert!(
-        replica.held_records() == 0 || replica.poll_timeout().is_some_and(ends_soon),
+        replica.gathered_records() == 0 || replica.poll_timeout().is_some_and(ends_soon),
         "P7: records are held until {:?}, at {now:?}",
         replica.poll_timeout()
     );

@@ -140,7 +140,10 @@ impl Windows {
         if is_reading || primary.has_pending_completion() || view.changing {
             return;
         }
-        let held = primary.replica.as_deref().map_or(0, Replica::held_records);
+        let held = primary
+            .replica
+            .as_deref()
+            .map_or(0, Replica::gathered_records);
         // The stream to a resync target pauses while blocks are read for it. The window of a peer
         // that the ring has passed is counted more narrowly.
         let is_streaming = |p: &PeerView| {

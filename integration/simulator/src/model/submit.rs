@@ -5,7 +5,7 @@ use replicator::event::Event;
 use replicator::io::*;
 use replicator::memory::Purpose;
 use replicator::types::*;
-use replicator::view::Holds;
+use replicator::view::Contents;
 use replicator::write_lease::WriterId;
 
 use super::client::{Kind, Mapped, Request};
@@ -104,9 +104,9 @@ fn hole_map(replica: &Replica<SimMemory>, volume: VolumeId, blocks: u64) -> Vec<
     let end = usize::try_from(blocks).expect("few blocks");
     let mut map = vec![Mapped::AsStored; end];
     for part in replica.unapplied(volume, 0..blocks) {
-        let mapped = match part.holds {
-            Holds::Zeroes { .. } => Mapped::Zeroes,
-            Holds::Anything => Mapped::Anything,
+        let mapped = match part.contents {
+            Contents::Zeroes { .. } => Mapped::Zeroes,
+            Contents::Anything => Mapped::Anything,
         };
         let from = usize::try_from(part.start).expect("few blocks");
         map[from..from + usize::try_from(part.blocks).expect("few blocks")].fill(mapped);

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use replicator::types::VolumeId;
-use replicator::view::{Holds, Unapplied};
+use replicator::view::{Contents, Unapplied};
 
 use super::*;
 
@@ -14,15 +14,15 @@ impl Cluster {
     }
 }
 
-fn part(blocks: Range<u64>, holds: Holds) -> Unapplied {
+fn part(blocks: Range<u64>, contents: Contents) -> Unapplied {
     Unapplied {
         start: blocks.start,
         blocks: blocks.end - blocks.start,
-        holds,
+        contents,
     }
 }
 
-const ZEROES: Holds = Holds::Zeroes {
+const ZEROES: Contents = Contents::Zeroes {
     may_deallocate: true,
 };
 
@@ -34,7 +34,7 @@ fn a_hole_map_shows_zeroes_only_when_they_are_committed() {
     assert!(c.run_until(10 * SECOND, applied));
     // These blocks count as data whatever the store file shows, because their checksums are not
     // those of zeroes.
-    assert_eq!(c.unapplied(A, 0..100), [part(0..12, Holds::Anything)]);
+    assert_eq!(c.unapplied(A, 0..100), [part(0..12, Contents::Anything)]);
     assert_eq!(c.unapplied(A, 12..100), []);
     // These requests cannot commit. A failover may undo them, so the zeroed range is not reported
     // as zeroes.
@@ -42,7 +42,7 @@ fn a_hole_map_shows_zeroes_only_when_they_are_committed() {
     let zero = c.zero(A, 0, 4, 4);
     let write = c.write(A, 0, 10, 1);
     c.run_for(10 * MS);
-    let open = [0..4, 4..8, 8..10, 10..11, 11..12].map(|blocks| part(blocks, Holds::Anything));
+    let open = [0..4, 4..8, 8..10, 10..11, 11..12].map(|blocks| part(blocks, Contents::Anything));
     assert_eq!(c.unapplied(A, 0..100), open);
     c.heal();
     assert_eq!(c.outcome(zero, 20 * SECOND), Some(Outcome::Done));
@@ -52,7 +52,7 @@ fn a_hole_map_shows_zeroes_only_when_they_are_committed() {
     assert_eq!(c.outcome(zero, 20 * SECOND), Some(Outcome::Done));
     assert_eq!(c.unapplied(A, 22..24), [part(22..24, ZEROES)]);
     assert!(c.run_until(10 * SECOND, applied));
-    let data = [0..4, 8..12].map(|blocks| part(blocks, Holds::Anything));
+    let data = [0..4, 8..12].map(|blocks| part(blocks, Contents::Anything));
     assert_eq!(c.unapplied(A, 0..100), data);
     c.conclude();
 }
@@ -65,9 +65,9 @@ fn a_hole_map_shows_the_newest_unapplied_record() {
     assert_eq!(c.outcome(zero, 20 * SECOND), Some(Outcome::Done));
     c.must_write(A, 0, 4, 2);
     let parts = [
-        part(1..2, Holds::Anything),
+        part(1..2, Contents::Anything),
         part(2..4, ZEROES),
-        part(4..6, Holds::Anything),
+        part(4..6, Contents::Anything),
         part(6..10, ZEROES),
     ];
     assert_eq!(c.unapplied(A, 1..10), parts);

@@ -1,4 +1,4 @@
-//! Compares the crate `quorum`, on which all verdicts and guards rely, with the core.
+//! Compares the crate `quorum`, on which all verdicts and refusals rely, with the core.
 //!
 //! Each test builds a membership with A as Primary. The prediction gets only the view of A. Then
 //! every set of nodes fails, every peer stops, and every voter is dropped, each in a new cluster.

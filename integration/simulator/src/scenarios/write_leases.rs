@@ -138,7 +138,7 @@ fn a_resync_brings_the_leases_that_were_granted_and_ended_meanwhile() {
 #[test]
 fn another_host_waits_three_leases_for_an_absent_owner() {
     let (mut c, old, _) = attached(3, Options::default());
-    let held = |result, connected| matches!(result, Err(TakeRefusal::Held { owner: Some(_), is_connected, .. }) if is_connected == connected);
+    let held = |result, connected| matches!(result, Err(TakeRefusal::Owned { owner: Some(_), is_connected, .. }) if is_connected == connected);
     // The owner may have been connected to A until the term began.
     c.run_for(4 * LEASE);
     c.move_primary(A, B);

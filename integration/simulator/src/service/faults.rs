@@ -36,7 +36,7 @@ faults! {
     SwitchOutage, Isolation, CutLink, LostCarrier, LostGateway, LostPhoneSwitch,
     Stun, PowerCut, Reboot, DiskStall, SharedDiskStall,
     RepldCrash, RepldRestart, RepldFreeze, RestartInPlace, SlowStatus,
-    PausedSupervisor, KilledSupervisor, UpdatedSupervisor, KilledGuard, BrokenFilter, SlowFilter,
+    PausedSupervisor, KilledSupervisor, UpdatedSupervisor, KilledSilencer, BrokenFilter, SlowFilter,
     Demotion, Fence, Move, Maintenance, ServiceStop,
     ServerCrash, UnitCrash, UnitStop, BrokenUnit, BrokenWeb, DatabaseUpgrade, SilentSystemd,
     Overload, BusyServer, FrozenServer, Deadlock,
@@ -109,7 +109,7 @@ impl Site {
             Fault::PausedSupervisor => extend(&mut troubles.no_supervisor),
             Fault::KilledSupervisor if host.driver.is_some() => host.kill_supervisor(c, time_ns),
             Fault::UpdatedSupervisor => return host.replace_supervisor(c),
-            Fault::KilledGuard => extend(&mut troubles.no_guard),
+            Fault::KilledSilencer => extend(&mut troubles.no_silencer),
             Fault::SlowFilter => extend(&mut troubles.slow_filter),
             // A filter that is closed does not open by itself.
             Fault::BrokenFilter if host.instance.is_none() || host.reaches_trunk(c.now) => {

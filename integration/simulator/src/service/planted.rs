@@ -13,7 +13,7 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::StartDuringPromotion => 0,
         Bug::CommandIgnoresLease => 141,
         Bug::UnsilencedSurvives => 35,
-        Bug::GuardIsLate => 66,
+        Bug::SilencerIsLate => 66,
         Bug::ClaimsUnchecked => 6,
         Bug::KillBeforeDevices => 1,
         Bug::OtherTermIgnored => 32,

@@ -25,7 +25,7 @@ const HARMLESS: &[(Fault, u64)] = &[
     (Fault::PausedSupervisor, 20),
     (Fault::KilledSupervisor, 10),
     (Fault::UpdatedSupervisor, 1),
-    (Fault::KilledGuard, 3),
+    (Fault::KilledSilencer, 3),
     (Fault::SlowStatus, 10),
     (Fault::Overload, 100),
     (Fault::FrozenServer, 10),
@@ -51,7 +51,7 @@ const FATAL: &[(Fault, u64)] = &[
 const WEAKENING: &[Fault] = &[
     Fault::BrokenFilter,
     Fault::SlowFilter,
-    Fault::KilledGuard,
+    Fault::KilledSilencer,
     Fault::PausedSupervisor,
     Fault::RestartInPlace,
 ];

@@ -1,6 +1,6 @@
 //! Predicts what the core can do without some of its nodes.
 //!
-//! Every verdict, guard and warning counts votes and copies here. The rules are those of
+//! Every verdict, refusal and warning counts votes and copies here. The rules are those of
 //! `docs/internals/protocol.md`. The crate needs no part of `repld`, so that the simulator's
 //! `scenarios/predictions.rs` can compare the two.
 //!

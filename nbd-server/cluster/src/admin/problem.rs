@@ -1,6 +1,6 @@
 //! A problem: what a rule has concluded from facts, with the steps that end it.
 //!
-//! Rules return problems, and every screen, alert and guard reads them. [`Finding`] is the released
+//! Rules return problems, and every screen, alert and refusal reads them. [`Finding`] is the released
 //! form in which one travels between hosts.
 
 use std::fmt;

@@ -24,7 +24,7 @@ fn with_rules(report: &Status, rules: Rules) -> Quorum<&str> {
     Quorum::new(seats, report.primary.as_deref(), rules).with_shares(&shares(report))
 }
 
-/// The quorum as far as the memberships show it. That is too little for a guard or a verdict.
+/// The quorum as far as the memberships show it. That is too little for a refusal or a verdict.
 pub(super) fn quorum_of_status(status: &Status) -> Quorum<&str> {
     Quorum::new(
         listed_seats(status),

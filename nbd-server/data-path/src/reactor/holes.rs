@@ -24,7 +24,7 @@ use nix::unistd::{Whence, lseek};
 use repl_nbd::protocol::{STATE_HOLE, STATE_ZERO};
 use repl_nbd::{Extent, Extents};
 use replicator::types::{BLOCK_BYTES_U64, VOLUMES_MAX, VolumeId};
-use replicator::view::{Holds, Unapplied};
+use replicator::view::{Contents, Unapplied};
 
 use super::CLIENTS_MAX;
 
@@ -201,9 +201,9 @@ fn map(question: &Question, store: Option<&impl Sparse>) -> Extents {
         let (to, status) = match cover.peek() {
             Some(part) if part.start * BLOCK_BYTES_U64 <= at => {
                 let to = (part.start + part.blocks) * BLOCK_BYTES_U64;
-                let status = match part.holds {
-                    Holds::Anything => 0,
-                    Holds::Zeroes { may_deallocate } => {
+                let status = match part.contents {
+                    Contents::Anything => 0,
+                    Contents::Zeroes { may_deallocate } => {
                         STATE_ZERO | if may_deallocate { STATE_HOLE } else { 0 }
                     }
                 };

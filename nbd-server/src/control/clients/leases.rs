@@ -207,7 +207,7 @@ impl Clients {
     }
 
     fn take_refusal(&self, volume: &str, refusal: TakeRefusal) -> AdminError {
-        let TakeRefusal::Held {
+        let TakeRefusal::Owned {
             owner,
             is_connected,
             free_at,
@@ -344,7 +344,7 @@ mod tests {
         let bench = Bench::new(2);
         let clients = Clients::new(&bench.cx, &Rc::new(Trust::new(&bench.cx, None))).unwrap();
         for (is_connected, words) in [(true, "which is connected"), (false, "try again in 1 s")] {
-            let held = TakeRefusal::Held {
+            let held = TakeRefusal::Owned {
                 owner: Some(NodeId(1)),
                 is_connected,
                 free_at: Time(0),

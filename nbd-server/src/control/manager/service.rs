@@ -31,7 +31,7 @@ const SOURCE: &str = "auto-failover";
 const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 /// How long it may be absent before the node is degraded. systemd restarts it within a second.
 const RESTART_GRACE: Duration = Duration::from_secs(5);
-/// The grace period beside a `[service]`, which the guard silences within a lease. It covers only an
+/// The grace period beside a `[service]`, which the silencer silences within a lease. It covers only an
 /// update in place.
 const SERVING_GRACE: Duration = Duration::from_millis(500);
 /// The grace period if it has never reported. An operator starts it after the first promotion.

@@ -43,7 +43,7 @@ const RETURN_BURSTS: u32 = 2;
 const FRESH_FOR: Duration = Duration::from_secs(15);
 /// Rare damage does not show in a burst, so its sign lasts at least this long. The time doubles
 /// with each relapse.
-const DAMAGE_HOLD: Duration = Duration::from_secs(30);
+const DAMAGE_MEMORY: Duration = Duration::from_secs(30);
 /// Damage and relapses are forgotten after this time.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 
@@ -325,7 +325,7 @@ impl Quality {
     }
 
     fn holds_damage(&self, now: Instant) -> bool {
-        is_within(self.damaged_at, DAMAGE_HOLD * (1 << self.doublings), now)
+        is_within(self.damaged_at, DAMAGE_MEMORY * (1 << self.doublings), now)
     }
 
     fn set_sign(&mut self, sign: Sign, now: Instant) {

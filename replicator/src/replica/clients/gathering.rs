@@ -3,7 +3,7 @@
 //!
 //! Writers that were answered together return one after the other. The first would take the free
 //! slot of the journal, and the others would wait a whole write for the next. So the batch of a
-//! returning writer is *held*:
+//! returning writer *waits*:
 //!
 //! - until the other writers that were just answered have returned, and
 //! - while two earlier batches are unanswered, because the journal has only two slots. The writers
@@ -13,7 +13,7 @@
 //! are free, a batch that has waited for a while leaves with half of the writers.
 //!
 //! NBD does not name writers, so any small write that closely follows an answer counts as a return.
-//! Batches are held only while that guess has lately been right for several writers at once. One
+//! Batches wait only while that guess has lately been right for several writers at once. One
 //! writer therefore never waits, even if it sends several writes for some of its commits.
 
 use crate::types::Time;
@@ -22,20 +22,20 @@ use crate::types::Time;
 /// different batches at the same time.
 const COMMIT_NS_MIN: u64 = 1_000_000;
 
-/// A longer commit time comes from a stall, and must not lengthen the holds.
+/// A longer commit time comes from a stall, and must not lengthen the waits.
 const COMMIT_NS_MAX: u64 = 40_000_000;
 
 /// A writer counts as gone after this fraction of a commit's time without an answer or a return.
 const PAUSE_DIVISOR: u64 = 8;
 
-/// No batch is held for longer than this fraction of a commit's time.
-const HOLD_DIVISOR: u64 = 2;
+/// No batch waits for longer than this fraction of a commit's time.
+const WAIT_DIVISOR: u64 = 2;
 
 /// After this fraction of a commit's time, a batch needs only half of the writers. A single batch
 /// is better until then, because the second of two may have to wait for the first one's flush.
 const HALF_DIVISOR: u64 = 32;
 
-/// Each round in which all writers return adds one to the score. Holds need this much of it.
+/// Each round in which all writers return adds one to the score. Waits need this much of it.
 const SCORE_MIN: u8 = 4;
 const SCORE_MAX: u8 = 8;
 
@@ -51,9 +51,9 @@ struct Round {
     is_shared: bool,
 }
 
-/// The times of the open batch's hold.
+/// The times of the open batch's wait.
 #[derive(Clone, Copy, Debug)]
-struct Hold {
+struct Wait {
     half_suffices_at: Time,
     until: Time,
 }
@@ -62,7 +62,7 @@ struct Hold {
 pub(super) struct Gathering {
     round: Option<Round>,
     score: u8,
-    hold: Option<Hold>,
+    wait: Option<Wait>,
     /// The small writes that were admitted, and that were answered.
     admitted: u64,
     answered: u64,
@@ -72,7 +72,7 @@ pub(super) struct Gathering {
 
 impl Gathering {
     /// Notes the arrival of a small write. `commit_ns` is the measured time of a commit. Returns
-    /// whether its batch may be held.
+    /// whether its batch may wait.
     #[inline]
     pub(super) fn on_arrival(&mut self, commit_ns: u64, now: Time) -> bool {
         self.end_round_if_due(now);
@@ -82,15 +82,15 @@ impl Gathering {
         round.away -= 1;
         round.until = now.after(fraction(commit_ns, PAUSE_DIVISOR));
         if self.score >= SCORE_MIN {
-            self.hold.get_or_insert(Hold {
+            self.wait.get_or_insert(Wait {
                 half_suffices_at: now.after(fraction(commit_ns, HALF_DIVISOR)),
-                until: now.after(fraction(commit_ns, HOLD_DIVISOR)),
+                until: now.after(fraction(commit_ns, WAIT_DIVISOR)),
             });
         }
         if let Some(round) = self.round.take_if(|round| round.away == 0) {
             self.score = SCORE_MAX.min(self.score + u8::from(round.is_shared));
         }
-        self.hold.is_some()
+        self.wait.is_some()
     }
 
     #[inline]
@@ -124,13 +124,13 @@ impl Gathering {
 
     /// Whether the open batch stays open after this turn.
     #[inline]
-    pub(super) fn holds(&mut self, now: Time) -> bool {
-        let Some(hold) = self.hold.filter(|hold| now < hold.until) else {
+    pub(super) fn waits(&mut self, now: Time) -> bool {
+        let Some(wait) = self.wait.filter(|wait| now < wait.until) else {
             return false;
         };
         self.end_round_if_due(now);
         let lacks_writers = |round: Round| {
-            now < hold.half_suffices_at
+            now < wait.half_suffices_at
                 || self.answered < self.released[1]
                 || self.admitted - self.released[1] < u64::from(round.away)
         };
@@ -140,7 +140,7 @@ impl Gathering {
     /// Notes that all admitted writes are in the log.
     #[inline]
     pub(super) fn on_released(&mut self) {
-        self.hold = None;
+        self.wait = None;
         if self.released[1] < self.admitted {
             self.released = [self.released[1], self.admitted];
         }
@@ -149,15 +149,15 @@ impl Gathering {
     /// Forgets all writers. The open batch is still released in time.
     pub(super) fn forget_writers(&mut self) {
         *self = Self {
-            hold: self.hold,
+            wait: self.wait,
             ..Self::default()
         };
     }
 
-    /// When the hold may end without any event.
+    /// When the wait may end without any event.
     #[inline]
     pub(super) fn deadline(&self) -> Option<Time> {
-        let until = self.hold?.until;
+        let until = self.wait?.until;
         Some(self.round.map_or(until, |round| round.until.min(until)))
     }
 }

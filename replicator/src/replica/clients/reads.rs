@@ -15,7 +15,7 @@ use crate::replica::common::store_reads::{BlockBuffer, Reader, RequestKey};
 use crate::store::extents::Source;
 use crate::store::sums::BlockSum;
 use crate::types::*;
-use crate::view::{Holds, Unapplied};
+use crate::view::{Contents, Unapplied};
 
 /// The result of one attempt to assemble blocks.
 pub(super) enum Gathered<B> {
@@ -67,24 +67,24 @@ impl<B: Buffer> Clients<B> {
             }
             let extent = disk.overlay().first_overlap(volume, start, end);
             let applied_to = extent.map_or(end, |e| e.start.clamp(start, end));
-            let (first, blocks, holds) =
+            let (first, blocks, contents) =
                 if let Some((first, blocks)) = disk.sums().first_data(volume, start..applied_to) {
-                    (first, blocks, Holds::Anything)
+                    (first, blocks, Contents::Anything)
                 } else {
                     let part = extent?.within(start, end);
-                    let holds = match part.source {
+                    let contents = match part.source {
                         Source::Zero { may_deallocate } if part.seq <= disk.committed() => {
-                            Holds::Zeroes { may_deallocate }
+                            Contents::Zeroes { may_deallocate }
                         }
-                        Source::Zero { .. } | Source::Batch { .. } => Holds::Anything,
+                        Source::Zero { .. } | Source::Batch { .. } => Contents::Anything,
                     };
-                    (part.start, part.blocks, holds)
+                    (part.start, part.blocks, contents)
                 };
             start = first + blocks;
             Some(Unapplied {
                 start: first,
                 blocks,
-                holds,
+                contents,
             })
         })
     }

@@ -184,7 +184,7 @@ impl Leases {
         let free_at = absent_since.after(ABSENCE_LEASES * env.config().lease_ns());
         let is_in_use = is_connected || now < free_at && !planted!(HeldLeaseTaken);
         if former.is_live() && owner != Some(me) && is_in_use && taking == Taking::IfFree {
-            return Err(TakeRefusal::Held {
+            return Err(TakeRefusal::Owned {
                 owner,
                 is_connected,
                 free_at,

@@ -45,7 +45,7 @@ impl<M: Memory> Replica<M> {
 
     /// The number of admitted records that wait for more writers, and are not in the log yet.
     #[must_use]
-    pub fn held_records(&self) -> u64 {
+    pub fn gathered_records(&self) -> u64 {
         self.clients.last_admitted(&self.disk).0 - self.disk.log().tail().id.seq.0
     }
 

@@ -57,7 +57,7 @@ pub use declared::{
     run_hook, update_drop_ins, watchers,
 };
 use driver::Driver;
-pub use network::{announce, interfaces, run_guard, source};
+pub use network::{announce, interfaces, run_silencer, source};
 pub use subreaper::run_subreaper;
 
 /// The interval of the main loop while it awaits a step that sends no event.

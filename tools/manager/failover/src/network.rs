@@ -1,6 +1,6 @@
 //! Lets the service reach other hosts exactly as long as the main loop allows it.
 //!
-//! The main loop only writes a deadline into the [`filter`] and sends it to the [`guard`]. The
+//! The main loop only writes a deadline into the [`filter`] and sends it to the [`silencer`]. The
 //! [`worker`] thread makes the calls that can wait for a lock of the kernel: it attaches the filter
 //! to the control [`groups`] of the units and their members, and keeps the [`addresses`].
 //! The worker sleeps until the goal changes, or the kernel reports [`changes`].
@@ -8,8 +8,8 @@
 mod addresses;
 pub mod announce;
 mod changes;
-mod guard;
 pub mod interfaces;
+mod silencer;
 pub mod source;
 mod strays;
 mod worker;
@@ -30,8 +30,8 @@ use repl_service::{Clock, groups, processes, say};
 use supervisor::Moment;
 
 use changes::Changes;
-pub use guard::run_guard;
-use guard::{Guard, Order, Stage};
+pub use silencer::run_silencer;
+use silencer::{Order, Silencer, Stage};
 use worker::Worker;
 
 /// The most lines that wait for a blocked log.
@@ -44,7 +44,7 @@ pub(super) enum Exposure {
     Absent,
     /// The service may reach other hosts, and is silenced at `until`.
     Open { until: Moment, with_addresses: bool },
-    /// The addresses go, and packets are dropped. Failing that, the guard kills the units at `by`.
+    /// The addresses go, and packets are dropped. Failing that, the silencer kills the units at `by`.
     Silent { by: Moment },
 }
 
@@ -73,7 +73,7 @@ impl Exposure {
 pub(super) struct Seen {
     /// Whether the addresses are gone and the filter is confirmed, or why silencing has failed.
     pub(super) silence: Result<bool, String>,
-    /// Succeeds if the guard runs, the filter is open, and the phones' addresses are on this host.
+    /// Succeeds if the silencer runs, the filter is open, and the phones' addresses are on this host.
     pub(super) addresses: Result<(), String>,
     /// Succeeds if each of the phones' addresses has an interface with a carrier.
     pub(super) link: Result<(), String>,
@@ -143,12 +143,12 @@ pub(super) struct Network {
     shared: Arc<Mutex<Shared>>,
     /// `None` only during the drop.
     worker: Option<JoinHandle<()>>,
-    guard: Guard,
+    silencer: Silencer,
 }
 
 impl Network {
     /// Changes nothing that an earlier process has left. The calling thread is unparked whenever
-    /// [`Self::follow`] has a new result, or the guard needs an order.
+    /// [`Self::follow`] has a new result, or the silencer needs an order.
     pub(super) fn new(
         config: &Config,
         node: &Node,
@@ -177,13 +177,13 @@ impl Network {
             filter: Filter::find(&node.run_dir).map(Arc::new),
             members: Vec::new(),
         }));
-        let (guard, watched) = (Guard::new(node)?, Arc::downgrade(&changes));
+        let (silencer, watched) = (Silencer::new(node)?, Arc::downgrade(&changes));
         let worker = Worker::new(node, Arc::clone(&shared), changes);
         let worker = step::spawn("network", move || worker.run())?;
         let thread = worker.thread().clone();
         step::spawn("links", move || Changes::listen(&watched, &thread))?;
         Ok(Self {
-            guard,
+            silencer,
             worker: Some(worker),
             shared,
         })
@@ -200,7 +200,7 @@ impl Network {
         let mut shared = lock(&self.shared);
         let now = Moment::now();
         let (exposure, goal) = (exposure.at(now), &mut shared.goal);
-        // After a pause of this process, the guard or the worker may have silenced the service.
+        // After a pause of this process, the silencer or the worker may have silenced the service.
         let is_unchanged =
             exposure.is_like(goal.exposure) && exposure.is_like(goal.exposure.at(now));
         let is_new = goal.version == 0 || !is_unchanged || *goal.declared != *declared;
@@ -218,7 +218,10 @@ impl Network {
             seen.silence = set.and(seen.silence);
         }
         let is_silent = seen.silence == Ok(true);
-        let mut order = |stage, until| self.guard.order(Order::new(&shared, stage, until), lease);
+        let mut order = |stage, until| {
+            self.silencer
+                .order(Order::new(&shared, stage, until), lease)
+        };
         let guarded = match exposure {
             Exposure::Open { until, .. } => order(Stage::Open, until),
             Exposure::Silent { by } if is_silent => order(Stage::Silent, by),
@@ -226,7 +229,7 @@ impl Network {
             Exposure::Absent => {
                 (shared.filter, shared.members) = (None, Vec::new());
                 if seen.silence != Ok(false) {
-                    self.guard.release();
+                    self.silencer.release();
                 }
                 not_added()
             }
@@ -261,7 +264,7 @@ impl Drop for Network {
         }
         let goal = &lock(&self.shared).goal;
         if goal.version > 0 && goal.exposure == Exposure::Absent {
-            self.guard.release();
+            self.silencer.release();
         }
     }
 }

@@ -131,7 +131,7 @@ impl Filter {
         for program in programs.clone() {
             let listed = || bpf::attached(group.as_fd(), program.direction);
             if !listed()?.contains(&program.id) {
-                // This also fails if the gate or the guard has just attached it.
+                // This also fails if the gate or the silencer has just attached it.
                 let result = program.attach(group.as_fd());
                 if !listed()?.contains(&program.id) {
                     return result.and(Err(io::ErrorKind::NotFound.into()));

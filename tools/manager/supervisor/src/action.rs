@@ -89,7 +89,7 @@ pub enum Exposure {
     /// The service is not on this host.
     #[default]
     Absent,
-    /// The service may have its addresses, and reach other hosts. The guard ends that at this time.
+    /// The service may have its addresses, and reach other hosts. The silencer ends that at this time.
     Open(Moment),
     /// The service must have no address, and reach no other host, by this time.
     Silent(Moment),

@@ -178,10 +178,10 @@ impl Lease {
         until.map_or(now, |until| until.before(self.margin()))
     }
 
-    /// Returns the deadline for the guard. A fence can override a reservation, so the guard never
+    /// Returns the deadline for the silencer. A fence can override a reservation, so the silencer never
     /// gets more than one lease.
-    pub(crate) fn guard_deadline(&self, now: Moment) -> Moment {
-        if planted!(GuardIsLate) {
+    pub(crate) fn silencer_deadline(&self, now: Moment) -> Moment {
+        if planted!(SilencerIsLate) {
             return self.deadline(now).after(self.length);
         }
         self.deadline(now)

@@ -42,8 +42,8 @@ bugs! {
     CommandIgnoresLease breaks "A2",
     /// A service that cannot be silenced is not killed.
     UnsilencedSurvives breaks "A3",
-    /// The guard and the filter get one more lease.
-    GuardIsLate breaks "A3",
+    /// The silencer and the filter get one more lease.
+    SilencerIsLate breaks "A3",
     /// A silenced service continues without its claims.
     ClaimsUnchecked breaks "A4",
     /// A discarded service is killed before its devices fail.

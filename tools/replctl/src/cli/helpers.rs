@@ -23,8 +23,8 @@ enum Helper {
         #[arg(allow_hyphen_values = true)]
         program: OsString,
     },
-    /// The guard of the service, which auto-failover starts
-    GuardService,
+    /// The silencer of the service, which auto-failover starts
+    SilenceService,
     /// The condition for the start of a service's unit, which its drop-in runs
     GateUnit {
         unit: String,
@@ -69,7 +69,7 @@ pub(super) fn run(args: &[OsString]) -> Option<u8> {
     Some(match helper {
         Helper::ReadDevice { path, chunk } => repl_volume::attach::read_device(&path, chunk),
         Helper::SuperviseCommand { program } => failover::run_subreaper(&program),
-        Helper::GuardService => failover::run_guard(),
+        Helper::SilenceService => failover::run_silencer(),
         Helper::GateUnit {
             unit,
             config,

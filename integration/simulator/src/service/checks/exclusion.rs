@@ -75,7 +75,7 @@ impl Exclusion {
             {
                 return true;
             }
-            // A `unit` or `command` has no guard, so its stop begins when the supervisor returns.
+            // A `unit` or `command` has no silencer, so its stop begins when the supervisor returns.
             return facts
                 .unsupervised
                 .held_within(setup.start_delay_ns + reaction_ns, now);

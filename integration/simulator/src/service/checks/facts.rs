@@ -60,9 +60,9 @@ pub(super) struct Facts {
     /// The host's own core follows another Primary, and the supervisor can ask it.
     pub(super) knows_successor: Fact,
     pub(super) unsupervised: Fact,
-    /// Neither the supervisor nor the guard can remove the address.
+    /// Neither the supervisor nor the silencer can remove the address.
     pub(super) address_unguarded: Fact,
-    /// Neither the supervisor, the guard nor the filter can stop the packets.
+    /// Neither the supervisor, the silencer nor the filter can stop the packets.
     pub(super) packets_unguarded: Fact,
     pub(super) filter_fault: Fact,
     /// The phones do not reach the service here.
@@ -125,11 +125,11 @@ impl Facts {
         self.unsupervised.record(!is_supervised, now);
         let (is_slow, is_broken) = (now < troubles.slow_filter, now < troubles.broken_filter);
         self.filter_fault.record(is_slow || is_broken, now);
-        let has_guard = host.network.has_guard();
+        let has_silencer = host.network.has_silencer();
         self.address_unguarded
-            .record(!has_guard && (!is_supervised || is_slow), now);
+            .record(!has_silencer && (!is_supervised || is_slow), now);
         self.packets_unguarded.record(
-            !has_guard
+            !has_silencer
                 && is_broken
                 && (!is_supervised || now < troubles.stunned + host.cx.setup.tick_ns()),
             now,

@@ -31,7 +31,7 @@ pub(crate) struct Troubles {
     pub(crate) stunned: u64,
     /// The supervisor is paused, or is not started again yet.
     pub(crate) no_supervisor: u64,
-    pub(crate) no_guard: u64,
+    pub(crate) no_silencer: u64,
     pub(crate) no_systemd: u64,
     pub(crate) no_carrier: u64,
     pub(crate) no_gateway: u64,

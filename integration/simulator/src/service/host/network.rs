@@ -1,4 +1,4 @@
-//! The address, the packet filter and the guard of a `[service]`.
+//! The address, the packet filter and the silencer of a `[service]`.
 
 use std::mem::discriminant;
 
@@ -9,17 +9,17 @@ use crate::world::{Cluster, SECOND};
 
 /// The kernel keeps an address for this much longer than a lease.
 pub(crate) const LIFETIME_MARGIN_NS: u64 = 3 * SECOND;
-/// The guard kills a supervisor that sends no order for this long after its deadline.
+/// The silencer kills a supervisor that sends no order for this long after its deadline.
 const HANG_NS: u64 = 3 * SECOND;
 
 #[derive(Debug)]
-struct Guard {
+struct Silencer {
     deadline: u64,
-    /// The time for which the guard has run since its deadline, without a new order.
+    /// The time for which the silencer has run since its deadline, without a new order.
     overdue_ns: u64,
 }
 
-/// The process that the guard kills.
+/// The process that the silencer kills.
 #[derive(Default)]
 pub(super) struct Kills {
     pub(super) units: bool,
@@ -36,7 +36,7 @@ pub(crate) struct Network {
     address_until: u64,
     /// The deadline that the kernel compares for each packet.
     filter_until: u64,
-    guard: Option<Guard>,
+    silencer: Option<Silencer>,
 }
 
 impl Network {
@@ -48,13 +48,13 @@ impl Network {
         now < self.filter_until || now < troubles.broken_filter
     }
 
-    pub(crate) fn has_guard(&self) -> bool {
-        self.guard.is_some()
+    pub(crate) fn has_silencer(&self) -> bool {
+        self.silencer.is_some()
     }
 
     /// Returns whether the driver regards the address as added.
     pub(crate) fn is_ready(&self, now: u64) -> bool {
-        self.is_applied && self.has_guard() && self.has_address(now)
+        self.is_applied && self.has_silencer() && self.has_address(now)
     }
 
     /// Returns whether the last run has left the network, as far as the driver knows.
@@ -88,12 +88,12 @@ impl Network {
                 if is_open {
                     self.filter_until = deadline;
                 }
-                self.guard = (c.now >= cx.troubles.no_guard).then_some(Guard {
+                self.silencer = (c.now >= cx.troubles.no_silencer).then_some(Silencer {
                     deadline,
                     overdue_ns: 0,
                 });
             }
-            Exposure::Absent if self.is_applied => self.guard = None,
+            Exposure::Absent if self.is_applied => self.silencer = None,
             Exposure::Absent => {}
         }
     }
@@ -106,27 +106,31 @@ impl Network {
         self.is_applied = true;
         if !needs_address || now >= self.filter_until {
             self.address_until = 0;
-        } else if now >= cx.troubles.no_carrier && (self.has_guard() || self.has_address(now)) {
+        } else if now >= cx.troubles.no_carrier && (self.has_silencer() || self.has_address(now)) {
             self.address_until = now + cx.setup.lease_ns() + LIFETIME_MARGIN_NS;
         }
     }
 
-    /// Takes the steps of the kernel and the guard. The real guard also acts on a demotion, but
+    /// Takes the steps of the kernel and the silencer. The real silencer also acts on a demotion, but
     /// safety must not depend on that race.
     pub(super) fn advance(&mut self, now: u64, elapsed_ns: u64, troubles: &Troubles) -> Kills {
         if now < troubles.no_carrier {
             self.address_until = 0;
         }
-        self.guard.take_if(|_| now < troubles.no_guard);
-        let Some(guard) = self.guard.as_mut().filter(|guard| now >= guard.deadline) else {
+        self.silencer.take_if(|_| now < troubles.no_silencer);
+        let Some(silencer) = self
+            .silencer
+            .as_mut()
+            .filter(|silencer| now >= silencer.deadline)
+        else {
             return Kills::default();
         };
         (self.address_until, self.filter_until) = (0, 0);
-        let was_patient = guard.overdue_ns < HANG_NS;
-        guard.overdue_ns += elapsed_ns;
+        let was_patient = silencer.overdue_ns < HANG_NS;
+        silencer.overdue_ns += elapsed_ns;
         Kills {
             units: now < troubles.broken_filter,
-            supervisor: was_patient && guard.overdue_ns >= HANG_NS,
+            supervisor: was_patient && silencer.overdue_ns >= HANG_NS,
         }
     }
 

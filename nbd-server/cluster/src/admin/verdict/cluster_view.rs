@@ -183,7 +183,7 @@ impl<'a> ClusterView<'a> {
         let has_service = self.config.service.is_some()
             || Host::of(self.config, report)
                 .is_some_and(|host| rules::settings::has_service(self.config, host));
-        // The guard silences a `[service]` without `auto-failover`. A notice may only be an update.
+        // The silencer silences a `[service]` without `auto-failover`. A notice may only be an update.
         let is_abandoned = has_service
             && report
                 .findings

@@ -35,11 +35,11 @@ impl Sparse for Unsupported {
     }
 }
 
-fn question(offset: u64, len: u64, cover: &[(u64, u64, Holds)]) -> Question {
-    let part = |&(start, blocks, holds): &(u64, u64, Holds)| Unapplied {
+fn question(offset: u64, len: u64, cover: &[(u64, u64, Contents)]) -> Question {
+    let part = |&(start, blocks, contents): &(u64, u64, Contents)| Unapplied {
         start,
         blocks,
-        holds,
+        contents,
     };
     Question {
         client: 0,
@@ -56,8 +56,8 @@ fn extents_of(question: &Question, store: &impl Sparse) -> Vec<(u64, u32)> {
     extents.iter().map(|e| (e.len, e.status)).collect()
 }
 
-fn zeroes(may_deallocate: bool) -> Holds {
-    Holds::Zeroes { may_deallocate }
+fn zeroes(may_deallocate: bool) -> Contents {
+    Contents::Zeroes { may_deallocate }
 }
 
 #[test]
@@ -90,10 +90,10 @@ fn a_store_without_hole_support_is_all_data() {
 fn unapplied_changes_override_the_holes_of_the_store() {
     let store = Sectors(vec![false; 8 * 64]);
     let cover = [
-        (1, 1, Holds::Anything),
+        (1, 1, Contents::Anything),
         (2, 2, zeroes(true)),
         (5, 1, zeroes(false)),
-        (6, 1, Holds::Anything),
+        (6, 1, Contents::Anything),
     ];
     let block = BLOCK;
     let all = question(0, 8 * block, &cover);
@@ -117,7 +117,7 @@ fn unapplied_changes_override_the_holes_of_the_store() {
 fn a_map_ends_with_a_full_list_of_unapplied_parts() {
     let store = Sectors(vec![false; 8 * 1000]);
     let cover: Vec<_> = (0..COVER_MAX as u64)
-        .map(|at| (2 * at, 1, Holds::Anything))
+        .map(|at| (2 * at, 1, Contents::Anything))
         .collect();
     let extents = extents_of(&question(0, 1000 * BLOCK, &cover), &store);
     let bytes: u64 = extents.iter().map(|&(len, _)| len).sum();
@@ -161,7 +161,7 @@ fn the_mapper_serves_all_connections_from_a_real_file() {
     let bell = Arc::new(EventFd::new().unwrap());
     let mapper = Mapper::start(&[Some(path)], &bell).unwrap();
     for client in 0..CLIENTS_MAX as u32 {
-        let question = question(0, 4 << 20, &[(256, 4, Holds::Anything)]);
+        let question = question(0, 4 << 20, &[(256, 4, Contents::Anything)]);
         mapper.ask(Question { client, ..question });
     }
     let mut clients = Vec::new();

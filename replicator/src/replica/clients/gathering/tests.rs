@@ -26,7 +26,7 @@ impl Rig {
     }
 
     fn end_turn(&mut self) -> bool {
-        let holds = self.gathering.holds(self.now);
+        let holds = self.gathering.waits(self.now);
         if !holds {
             self.gathering.on_released();
         }
@@ -143,7 +143,7 @@ fn a_third_batch_waits_for_the_writers_of_the_oldest() {
 fn a_hold_ends_although_no_answer_comes() {
     let mut rig = with_third_batch();
     let end = rig.gathering.deadline().unwrap();
-    assert!(end <= rig.now.after(COMMIT_NS / HOLD_DIVISOR));
+    assert!(end <= rig.now.after(COMMIT_NS / WAIT_DIVISOR));
     rig.now = end;
     assert!(!rig.end_turn());
 }

@@ -224,7 +224,7 @@ fn a_secondary_refuses_for_good_only_a_lease_that_it_knows_to_be_over() {
 #[test]
 fn another_hosts_lease_is_free_three_leases_after_its_last_connection() {
     let (mut node, claim) = Node::attached_elsewhere();
-    let is_held = |node: &mut Node| matches!(node.take(false), Err(TakeRefusal::Held { .. }));
+    let is_held = |node: &mut Node| matches!(node.take(false), Err(TakeRefusal::Owned { .. }));
     assert!(is_held(&mut node), "the term has just begun");
     let writer = node.open(claim);
     node.pass(10 * SECOND_NS);

@@ -355,7 +355,7 @@ pub fn problems(service: &ServiceConfig) -> Vec<Problem> {
         && run("fail2ban-client", &["--test"]).is_err()
     {
         found.push(risk(
-            "fail2ban cannot start on this host's own files, so none of its jails guards a standby",
+            "fail2ban cannot start on this host's own files, so none of its jails covers a standby",
             "Run fail2ban-client --test, and create each log that it misses.",
         ));
     }

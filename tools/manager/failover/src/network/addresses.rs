@@ -1,6 +1,6 @@
 //! Keeps the virtual addresses on this host, behind the host's own.
 //!
-//! Three things remove an address: this code, the [`guard`](super::guard) if `auto-failover` fails,
+//! Three things remove an address: this code, the [`silencer`](super::silencer) if `auto-failover` fails,
 //! and the address's lifetime in the kernel if both fail.
 
 use std::collections::BTreeMap;

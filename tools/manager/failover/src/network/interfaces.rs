@@ -260,7 +260,7 @@ pub(super) fn remove(ip: IpAddr) -> io::Result<bool> {
         let (interface, address) = (named(name)?, *address);
         if ip.is_ipv4() && !is_secondary(&present, index) {
             // Otherwise the host's own address goes too, if it was added after this one. The old
-            // value is not restored, because the guard may be removing another address.
+            // value is not restored, because the silencer may be removing another address.
             let setting = format!(
                 "/proc/sys/net/ipv4/conf/{}/promote_secondaries",
                 interface.name

@@ -198,7 +198,7 @@ impl Worker {
         let members = run.units.current().members().to_vec();
         let units = [&goal.declared.units[..], &members].concat();
         if std::mem::replace(&mut lock(&self.shared).members, members.clone()) != members {
-            // The guard needs the new list.
+            // The silencer needs the new list.
             self.main_loop.unpark();
         }
         self.changes.add_groups(&units);

@@ -38,7 +38,7 @@ pub(super) fn apply(hosts: &Hosts<'_>, step: &Step) -> Result<(), Failure> {
             })
         }
         Action::Record(task) => record(config, login, *task),
-        Action::Guard => rescue::arm(config, login),
+        Action::ArmRescue => rescue::arm(config, login),
         Action::StopSupervisor => rescue::stop(config, login),
         Action::Release => rescue::release(config, login),
         Action::Write {

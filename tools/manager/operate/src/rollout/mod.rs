@@ -89,7 +89,7 @@ pub fn run(request: &Request, me: &str, confirm: Confirm<'_>) -> Result<(), Fail
         facts: facts::Facts::default(),
         has_begun: false,
     };
-    // Each host that stops something has its own rescue: that of `guard`, or that of `protect`.
+    // Each host that stops something has its own rescue: that of `rescue`, or that of `protect`.
     let mut process = Process {
         confirm,
         rescue: None,

@@ -207,8 +207,8 @@ impl<'a> Planner<'a> {
             steps.push(work.step(Action::Record(work.task)));
         }
         // `protect` on a standby stops its supervisor too.
-        let standbys = self.works.iter().filter(|work| self.is_guarded(work));
-        steps.extend(standbys.map(|work| work.step(Action::Guard)));
+        let standbys = self.works.iter().filter(|work| self.has_rescue(work));
+        steps.extend(standbys.map(|work| work.step(Action::ArmRescue)));
         // A standby must not get a directory that the volume lacks, because its start would fail.
         if let Some(copier) = self.copier() {
             steps.extend(self.copy(copier)?);
@@ -236,14 +236,14 @@ impl<'a> Planner<'a> {
         Ok(steps)
     }
 
-    fn is_guarded(&self, work: &Work<'_>) -> bool {
+    fn has_rescue(&self, work: &Work<'_>) -> bool {
         work.task == Some(Task::Join) && work.will_run() && failover_unit(self.config).is_some()
     }
 
     /// Runs `protect` on the host with the new data, while no other host can take over.
     fn copy(&self, copier: &Work<'_>) -> Result<Vec<Step>, String> {
         let others = self.ending_with(self.facts.primary_host()).into_iter();
-        let others = others.filter(|work| self.is_guarded(work));
+        let others = others.filter(|work| self.has_rescue(work));
         let mut steps = Vec::from_iter(others.map(|work| work.step(Action::StopSupervisor)));
         steps.extend(self.install(copier)?);
         let check = Action::CheckCopy {
@@ -309,7 +309,7 @@ impl<'a> Planner<'a> {
         let can_serve = self.config.service.is_some() && work.node.role == NodeRole::Data;
         let actions = [
             (has_task && can_serve).then_some(Action::Protect),
-            self.is_guarded(work).then_some(Action::Release),
+            self.has_rescue(work).then_some(Action::Release),
             has_task.then_some(Action::Record(None)),
             work.gets_backup_timer.then_some(Action::EnableBackup),
         ];

@@ -22,9 +22,9 @@ pub(super) enum Action {
     Seed(Vec<PathBuf>),
     Record(Option<Task>),
     /// Makes the host start its `auto-failover` by itself once this command is gone.
-    Guard,
+    ArmRescue,
     StopSupervisor,
-    /// Starts `auto-failover`, and removes the guard.
+    /// Starts `auto-failover`, and removes the rescue.
     Release,
     Write {
         old: RemoteFile,
@@ -63,7 +63,7 @@ impl procedure::Step for Step {
     fn line(&self) -> Option<String> {
         let text = match &self.action {
             Action::Record(_)
-            | Action::Guard
+            | Action::ArmRescue
             | Action::CheckCopy { .. }
             | Action::Write {
                 keep: Keep::Not, ..

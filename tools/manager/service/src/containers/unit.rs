@@ -1,7 +1,7 @@
 //! The main process of a container's unit: starts the container, and ends when it has ended.
 //!
 //! The engine puts a container into a control group of its own. A file names that group, so that the
-//! filter and the guard need no answer from the engine.
+//! filter and the silencer need no answer from the engine.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -31,8 +31,8 @@ impl Supervisor {
         } else if !is_steady || self.lease.restarts() {
             // Each step repeats actions, confirms the silence, or reads the reservation again.
             TRANSITION_PAUSE.min(self.lease.margin() / STEPS_PER_MARGIN)
-        } else if self.lease.guard_deadline(now) < self.lease.deadline(now) {
-            // The guard gets a long lease in parts.
+        } else if self.lease.silencer_deadline(now) < self.lease.deadline(now) {
+            // The silencer gets a long lease in parts.
             FULL_LOOK.min(self.lease.margin())
         } else {
             FULL_LOOK
@@ -92,7 +92,7 @@ impl Supervisor {
         let has_expired = matches!(self.exposure(), Exposure::Open(until) if until <= seen.now);
         assert!(
             !(self.is_declared() && has_expired),
-            "A19: the guard acts before the deadline"
+            "A19: the silencer acts before the deadline"
         );
         let actions = copy.step(seen);
         let kind = std::mem::discriminant;

@@ -11,7 +11,7 @@ impl Supervisor {
     pub fn exposure(&self) -> Exposure {
         match self.state {
             State::Serving(_) | State::Stopping(Manner::Open(_), _) => {
-                Exposure::Open(self.lease.guard_deadline(self.seen.now))
+                Exposure::Open(self.lease.silencer_deadline(self.seen.now))
             }
             State::Silenced(silenced)
             | State::Stopping(Manner::Silenced(silenced) | Manner::Discarded(silenced), _) => {

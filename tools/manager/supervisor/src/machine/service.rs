@@ -262,7 +262,7 @@ impl Supervisor {
             // After a pause of the host the lease is over already, and a kill would be no quicker.
             confirm_by: self
                 .lease
-                .guard_deadline(now)
+                .silencer_deadline(now)
                 .max(now.after(self.lease.margin())),
             unclaimed: Streak::default(),
         }

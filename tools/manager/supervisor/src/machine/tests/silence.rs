@@ -117,7 +117,7 @@ fn an_exit_is_reported_only_after_the_service_is_gone() {
 }
 
 #[test]
-fn the_guard_acts_an_eighth_of_a_lease_early_and_never_gets_more_than_one_lease() {
+fn the_silencer_acts_an_eighth_of_a_lease_early_and_never_gets_more_than_one_lease() {
     let cases: &[(Change, _)] = &[
         (|_| (), 600 - 125),
         (Bench::reserve, 1000 - 125),

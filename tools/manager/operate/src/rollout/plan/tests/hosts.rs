@@ -65,7 +65,7 @@ pub(super) struct Machine {
     pub supervisor: Option<String>,
     pub is_protected: bool,
     pub is_member: bool,
-    pub is_guarded: bool,
+    pub has_rescue: bool,
     pub task: Option<Task>,
 }
 
@@ -79,7 +79,7 @@ impl Machine {
     }
 
     fn release(&mut self) {
-        self.is_guarded = false;
+        self.has_rescue = false;
         self.supervisor = self.supervisor.take().or(self.text());
     }
 }
@@ -203,7 +203,7 @@ impl Cluster {
             self.volume = config;
         }
         let machine = &mut self.machines[at];
-        assert!(machine.is_member && (machine.is_guarded || machine.task != Some(Task::Join)));
+        assert!(machine.is_member && (machine.has_rescue || machine.task != Some(Task::Join)));
         (machine.repld, machine.supervisor) = (machine.text(), machine.text());
         (machine.task, machine.is_protected) = (None, true);
     }
@@ -245,7 +245,7 @@ impl Procedure for Cluster {
                     .source
                     .or(self.active.filter(|_| *task == Some(Task::Copy)));
             }
-            Action::Guard => machine.is_guarded = true,
+            Action::ArmRescue => machine.has_rescue = true,
             Action::StopSupervisor => machine.supervisor = None,
             Action::Release => machine.release(),
             Action::Write {
@@ -299,7 +299,7 @@ impl Model for Cluster {
     fn end_process(&mut self) {
         self.machines
             .iter_mut()
-            .filter(|machine| machine.is_guarded)
+            .filter(|machine| machine.has_rescue)
             .for_each(Machine::release);
         self.elect();
     }
@@ -315,7 +315,7 @@ impl Model for Cluster {
 
     fn assert_safe(&self) {
         for machine in &self.machines {
-            assert!(!machine.is_protected || machine.supervisor.is_some() || machine.is_guarded);
+            assert!(!machine.is_protected || machine.supervisor.is_some() || machine.has_rescue);
             let Some(text) = machine.text() else { continue };
             let has = |line| {
                 machine

@@ -1,12 +1,12 @@
-//! Starts the guard's [`process`], sends it the deadlines, and replaces it.
+//! Starts the silencer's [`process`], sends it the deadlines, and replaces it.
 //!
-//! Orders go to one socket path. A new guard takes that path over, and kills its predecessors once
-//! it has an order itself. So a replacement has no gap, whatever the version of the old guard. Each
-//! guard answers with the token of the program that has started it. A guard without the right answer
+//! Orders go to one socket path. A new silencer takes that path over, and kills its predecessors once
+//! it has an order itself. So a replacement has no gap, whatever the version of the old silencer. Each
+//! silencer answers with the token of the program that has started it. A silencer without the right answer
 //! is dead, frozen or older than an update, and is replaced.
 //!
-//! The main loop sleeps between two renewals of the lease. A guard that needs an order sooner writes
-//! a byte to its standard output, which wakes that loop. So does the guard's exit.
+//! The main loop sleeps between two renewals of the lease. A silencer that needs an order sooner writes
+//! a byte to its standard output, which wakes that loop. So does the silencer's exit.
 
 mod lender;
 mod process;
@@ -33,31 +33,31 @@ use serde::{Deserialize, Serialize};
 use supervisor::Moment;
 
 use super::{Shared, addresses, log};
-pub use process::run_guard;
+pub use process::run_silencer;
 
-/// The environment variable with the admin socket. Guards of all versions find each other by it.
+/// The environment variable with the admin socket. Silencers of all versions find each other by it.
 const ADMIN_SOCKET: &str = "REPLICATOR_GUARD_ADMIN_SOCKET";
-/// The environment variable with the guard's answer.
+/// The environment variable with the silencer's answer.
 const TOKEN: &str = "REPLICATOR_GUARD_TOKEN";
 /// The environment variable that is set if `auto-failover` is a systemd unit.
 const OF_UNIT: &str = "REPLICATOR_GUARD_OF_UNIT";
-/// The guard's socket in `run_dir`. It is no longer than `admin.sock`, whose path the config checks.
+/// The silencer's socket in `run_dir`. It is no longer than `admin.sock`, whose path the config checks.
 const SOCKET: &str = "guard.sock";
 /// Each status moves the deadline by a millisecond or so. A move by less than this share of the
 /// lease needs no order.
 const JITTER_SHARE: u32 = 64;
 const JITTER_MAX: Duration = Duration::from_millis(25);
-/// An unchanged order is repeated in the first turn after this time, to test the guard.
+/// An unchanged order is repeated in the first turn after this time, to test the silencer.
 const REPEAT_TIME: Duration = Duration::from_millis(700);
-/// A guard that answers no order for this long is frozen. One order counts for at most
+/// A silencer that answers no order for this long is frozen. One order counts for at most
 /// [`REPEAT_TIME`], because the whole host may have been frozen.
 const UNANSWERED_MAX: Duration = Duration::from_secs(2);
 /// The most answers that are read at once.
 const ANSWERS_MAX: usize = 20;
-/// How long a new guard may take to answer. Each further attempt gets as much more.
+/// How long a new silencer may take to answer. Each further attempt gets as much more.
 const LAUNCH_TIME: Duration = Duration::from_secs(3);
 
-/// Guards of all versions read this, so fields can only be added.
+/// Silencers of all versions read this, so fields can only be added.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Order {
     addresses: Vec<IpAddr>,
@@ -79,7 +79,7 @@ pub(super) enum Stage {
     Silencing,
     /// The sender has confirmed the silence.
     Silent,
-    /// The run has ended, and the guard exits.
+    /// The run has ended, and the silencer exits.
     Released,
 }
 
@@ -117,20 +117,20 @@ impl Order {
 }
 
 /// The side of `auto-failover`.
-pub(super) struct Guard {
+pub(super) struct Silencer {
     admin_socket: PathBuf,
     token: String,
     socket: Option<UnixDatagram>,
     /// The last order and its time, if it was delivered.
     sent: Option<(Moment, Order)>,
     state: State,
-    /// Whether the guard has asked for an order, or has exited.
+    /// Whether the silencer has asked for an order, or has exited.
     is_asked: Arc<AtomicBool>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// The guard of an earlier program may run.
+    /// The silencer of an earlier program may run.
     Inherited,
     Released,
     Launched {
@@ -142,12 +142,12 @@ enum State {
     },
 }
 
-impl Guard {
+impl Silencer {
     pub(super) fn new(node: &Node) -> Result<Self, String> {
         let admin_socket = node.admin_socket();
-        // After an update in place, the old guard is still a child of this process.
+        // After an update in place, the old silencer is still a child of this process.
         for (pid, _) in process::others(&admin_socket) {
-            step::spawn("old guard", move || {
+            step::spawn("old silencer", move || {
                 let _ = waitpid(Some(pid), WaitOptions::empty());
             })?;
         }
@@ -162,7 +162,7 @@ impl Guard {
         })
     }
 
-    /// Sends the order if it is due, and replaces a guard that does not answer. Never blocks.
+    /// Sends the order if it is due, and replaces a silencer that does not answer. Never blocks.
     pub(super) fn order(&mut self, order: Order, lease: Duration) -> Result<(), String> {
         let now = Moment::now();
         let is_asked = self.is_asked.swap(false, Ordering::Relaxed);
@@ -189,7 +189,7 @@ impl Guard {
         match self.state {
             State::Running { unanswered } if sent.is_ok() && unanswered < UNANSWERED_MAX => {}
             State::Running { .. } => {
-                log("the guard does not answer: starting another".to_owned());
+                log("the silencer does not answer: starting another".to_owned());
                 self.launch(1, now);
             }
             State::Inherited | State::Released => self.launch(1, now),
@@ -198,13 +198,13 @@ impl Guard {
             }
             State::Launched { .. } => {}
         }
-        sent.map_err(|error| format!("the guard of the service does not run: {error}"))
+        sent.map_err(|error| format!("the silencer of the service does not run: {error}"))
     }
 
-    /// Tells the guard that the run has ended.
+    /// Tells the silencer that the run has ended.
     pub(super) fn release(&mut self) {
         if self.state != State::Released {
-            // A guard that does not run needs no release, but one with a full queue does.
+            // A silencer that does not run needs no release, but one with a full queue does.
             let sent = self.send(&Order::release());
             if !sent.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
                 (self.state, self.sent, self.socket) = (State::Released, None, None);
@@ -222,7 +222,7 @@ impl Guard {
     }
 
     fn send(&mut self, order: &Order) -> io::Result<()> {
-        // The orders that a frozen guard has not read fill the buffer, so a failure ends the socket.
+        // The orders that a frozen silencer has not read fill the buffer, so a failure ends the socket.
         let socket = self.socket.take().map_or_else(open_socket, Ok)?;
         socket.send_to(
             &serde_json::to_vec(order)?,
@@ -236,15 +236,16 @@ impl Guard {
         let retry_at = now.after(LAUNCH_TIME * attempts);
         self.state = State::Launched { attempts, retry_at };
         let (admin_socket, token) = (self.admin_socket.clone(), self.token.clone());
-        // If systemd hangs, a guard without a scope is better than none.
+        // If systemd hangs, a silencer without a scope is better than none.
         let has_scope = is_unit() && attempts <= 2;
         let (is_asked, main_loop) = (Arc::clone(&self.is_asked), std::thread::current());
         let ask = move || {
             is_asked.store(true, Ordering::Relaxed);
             main_loop.unpark();
         };
-        if let Err(why) = step::spawn("guard", move || run(&admin_socket, &token, has_scope, &ask))
-        {
+        if let Err(why) = step::spawn("silencer", move || {
+            run(&admin_socket, &token, has_scope, &ask)
+        }) {
             log(why);
         }
     }
@@ -253,18 +254,18 @@ impl Guard {
 fn open_socket() -> io::Result<UnixDatagram> {
     let socket = UnixDatagram::unbound()?;
     socket.set_nonblocking(true)?;
-    // The kernel chooses a name, to which the guard can answer.
+    // The kernel chooses a name, to which the silencer can answer.
     bind(socket.as_raw_fd(), &UnixAddr::new_unnamed())?;
     Ok(socket)
 }
 
-/// Runs the guard's process to its end. In a scope of its own, it survives a kill or freeze of the
+/// Runs the silencer's process to its end. In a scope of its own, it survives a kill or freeze of the
 /// whole unit of `auto-failover`.
 fn run(admin_socket: &Path, token: &str, has_scope: bool, ask: &dyn Fn()) {
     priority::raise_thread();
     let program = processes::own_program();
     let has_run = |command: &mut Command| {
-        command.arg("guard-service");
+        command.arg("silence-service");
         command.env(ADMIN_SOCKET, admin_socket).env(TOKEN, token);
         command.envs(is_unit().then_some((OF_UNIT, "1")));
         command.current_dir("/").process_group(0);
@@ -273,7 +274,7 @@ fn run(admin_socket: &Path, token: &str, has_scope: bool, ask: &dyn Fn()) {
         status.is_ok_and(|status| status.code().is_none_or(|code| code == 0))
     };
     let mut scope = systemd::scope();
-    scope.args(["--description=Guard of the replicated service", &program]);
+    scope.args(["--description=Silencer of the replicated service", &program]);
     if !(has_scope && has_run(&mut scope)) {
         has_run(&mut Command::new(&program));
     }
@@ -282,13 +283,13 @@ fn run(admin_socket: &Path, token: &str, has_scope: bool, ask: &dyn Fn()) {
 /// Runs the command to its end, and calls `ask` whenever it writes to its standard output.
 fn relay_requests(command: &mut Command, ask: &dyn Fn()) -> io::Result<ExitStatus> {
     let (mut requests, output) = UnixStream::pair()?;
-    // A frozen `auto-failover` must not block the guard.
+    // A frozen `auto-failover` must not block the silencer.
     output.set_nonblocking(true)?;
-    let mut guard = command.stdout(OwnedFd::from(output)).spawn()?;
+    let mut silencer = command.stdout(OwnedFd::from(output)).spawn()?;
     // This closes the command's own copy of the descriptor.
     command.stdout(Stdio::null());
     while requests.read_exact(&mut [0]).is_ok() {
         ask();
     }
-    guard.wait()
+    silencer.wait()
 }

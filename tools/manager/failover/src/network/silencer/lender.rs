@@ -1,7 +1,7 @@
 //! Frees a raised thread of `auto-failover` or `repld` that waits for an ordinary one.
 //!
 //! A real-time phone server can take the processor from an ordinary thread that holds a lock, such as
-//! the allocator's. The lease is then not confirmed for seconds. The guard shares no lock with those
+//! the allocator's. The lease is then not confirmed for seconds. The silencer shares no lock with those
 //! programs, so when an order is late, it lets each of their runnable threads run for a moment.
 //!
 //! The kernel's `ksoftirqd` threads are ordinary too. While one of them waits for its processor,
@@ -84,7 +84,7 @@ impl Lender {
         }
     }
 
-    /// Ends all loans, and begins no further ones. They would outlast the guard's process.
+    /// Ends all loans, and begins no further ones. They would outlast the silencer's process.
     pub(super) fn stop(&self) {
         *lock(&self.loans) = None;
     }
@@ -100,19 +100,21 @@ impl Lender {
         // An ordinary thread that starts on a busy processor could stall while it holds a lock.
         LazyLock::force(&LINES);
         priority::raise_thread();
-        // An earlier guard may have been killed during its loans.
+        // An earlier silencer may have been killed during its loans.
         self.lend(&ids(&|stat| stat.rt_priority != Some(0)), |_| ());
         while self.timer.wait().is_ok() {
             let mut lent_at = None;
             self.lend(&kernel, |is_lent| {
                 if is_lent {
                     lent_at = Some(Moment::now());
-                    log("the lease's renewal is late: the guard raises ksoftirqd".to_owned());
+                    log("the lease's renewal is late: the silencer raises ksoftirqd".to_owned());
                 }
                 self.lend_until_renewal();
             });
             if let Some(time) = lent_at.map(|at| Moment::now().since(at).as_secs_f32()) {
-                log(format!("the guard has lowered ksoftirqd after {time:.1} s"));
+                log(format!(
+                    "the silencer has lowered ksoftirqd after {time:.1} s"
+                ));
             }
         }
     }
@@ -157,7 +159,7 @@ fn defers_packets(release: &str) -> bool {
     }
 }
 
-/// Returns the `ksoftirqd` of each processor. They serve the whole machine, so only the guard of a
+/// Returns the `ksoftirqd` of each processor. They serve the whole machine, so only the silencer of a
 /// unit may raise them. A container sees none.
 fn soft_interrupt_threads() -> Vec<Stat> {
     if std::env::var_os(super::OF_UNIT).is_none() {

@@ -1,4 +1,4 @@
-//! The guard: a process that silences the service if `auto-failover` dies or hangs.
+//! The silencer: a process that silences the service if `auto-failover` dies or hangs.
 //!
 //! It acts when its deadline passes, and when `repld` gives up the Primary's role before that. If
 //! silencing fails, it kills the units. It never opens the filter or adds an address.
@@ -31,8 +31,10 @@ use super::super::{addresses, log};
 use super::lender::Lender;
 use super::{ADMIN_SOCKET, Order, SOCKET, Stage, TOKEN};
 
-/// The process name differs from `replctl`, so that `pkill replctl` spares the guard.
-const NAME: &std::ffi::CStr = c"repl-guard";
+/// The process name differs from `replctl`, so that `pkill replctl` spares the silencer.
+const NAME: &std::ffi::CStr = c"repl-silencer";
+/// The name of that process in 0.7.0, which a silencer replaces during an update.
+const RELEASED_NAME: &[u8] = b"repl-guard";
 /// The interval of the requests for an order, while none is valid. A silence is repeated as often,
 /// because a hung `auto-failover` may still complete one step.
 const PERIOD: Duration = Duration::from_millis(100);
@@ -40,20 +42,20 @@ const PERIOD: Duration = Duration::from_millis(100);
 const ANSWER_TIME: Duration = Duration::from_millis(300);
 /// `auto-failover` hangs if it sends no order for this long after its deadline.
 const HANG_TIME: Duration = Duration::from_secs(3);
-/// How long a guard without an `auto-failover` waits for one.
+/// How long a silencer without an `auto-failover` waits for one.
 const ORPHAN_TIME: Duration = Duration::from_secs(10);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 /// The interval of the news while the node does not change.
 const NEWS_LIMIT_MS: u16 = 10_000;
 const ORDER_BYTES_MAX: usize = 64 << 10;
 
-/// Runs the guard, as `replctl guard-service`, and returns its exit code.
-pub fn run_guard() -> u8 {
+/// Runs the silencer, as `replctl silencer-service`, and returns its exit code.
+pub fn run_silencer() -> u8 {
     let result = match std::env::var_os(ADMIN_SOCKET) {
         Some(admin_socket) => serve(admin_socket.as_ref()),
         None => Err(io::Error::other("only auto-failover can start it")),
     };
-    let failed = result.inspect_err(|error| say(&format!("the guard has failed: {error}")));
+    let failed = result.inspect_err(|error| say(&format!("the silencer has failed: {error}")));
     failed.is_err().into()
 }
 
@@ -105,7 +107,7 @@ fn follow_orders(
             match order.stage {
                 Some(Stage::Released) => return Ok(()),
                 Some(_) => {}
-                // After a downgrade nothing renews the filter. That version starts its own guard.
+                // After a downgrade nothing renews the filter. That version starts its own silencer.
                 None => {
                     filter::remove_all(run_dir);
                     return Ok(());
@@ -167,10 +169,10 @@ impl Duty {
             if !std::mem::replace(&mut self.is_logged, true) {
                 log(match result {
                     Ok(()) => {
-                        "the guard has silenced the service: no lease is confirmed".to_owned()
+                        "the silencer has silenced the service: no lease is confirmed".to_owned()
                     }
                     Err(why) => {
-                        format!("the guard cannot silence the service, and kills it: {why}")
+                        format!("the silencer cannot silence the service, and kills it: {why}")
                     }
                 });
             }
@@ -181,7 +183,7 @@ impl Duty {
             && pidfd_send_signal(sender, Signal::KILL).is_ok()
         {
             log(
-                "auto-failover hangs: the guard has killed it, and systemd starts it again"
+                "auto-failover hangs: the silencer has killed it, and systemd starts it again"
                     .to_owned(),
             );
         }
@@ -245,7 +247,7 @@ impl Inbox {
         })
     }
 
-    /// Whether no later guard has taken the socket's path.
+    /// Whether no later silencer has taken the socket's path.
     fn has_path(&self, admin_socket: &Path) -> bool {
         fs::metadata(admin_socket.with_file_name(SOCKET)).is_ok_and(|file| file.ino() == self.inode)
     }
@@ -327,15 +329,17 @@ fn follow_news(admin_socket: &Path, lender: &Lender, note: &mut impl FnMut(bool)
     }
 }
 
-/// Returns the other guards of this node, of any version.
+/// Returns the other silencers of this node, of any version.
 pub(super) fn others(admin_socket: &Path) -> Vec<(Pid, OwnedFd)> {
     let path = admin_socket.as_os_str().as_encoded_bytes();
     let variable = [ADMIN_SOCKET.as_bytes(), b"=", path].concat();
     let network = fs::read_link(processes::dir("self").join("ns/net")).ok();
-    let guard = |pid| {
+    let silencer = |pid| {
         let (dir, pid) = (processes::dir(pid), Pid::from_raw(pid)?);
         let read = |file| bounded::read(dir.join(file)).ok();
-        if pid == getpid() || read("comm")?.trim_ascii_end() != NAME.to_bytes() {
+        if pid == getpid()
+            || ![NAME.to_bytes(), RELEASED_NAME].contains(&read("comm")?.trim_ascii_end())
+        {
             return None;
         }
         let handle = pidfd_open(pid, PidfdFlags::empty()).ok()?;
@@ -346,5 +350,5 @@ pub(super) fn others(admin_socket: &Path) -> Vec<(Pid, OwnedFd)> {
             .any(|set| set == variable);
         (is_here && is_ours).then_some((pid, handle))
     };
-    processes::all().filter_map(guard).collect()
+    processes::all().filter_map(silencer).collect()
 }
