@@ -35,7 +35,7 @@ enum Way<'a> {
 }
 
 /// Whether `auto-failover` or Pacemaker chooses the host, and mounts the volumes.
-fn is_managed(cluster: &ClusterView<'_>) -> bool {
+pub(super) fn is_managed(cluster: &ClusterView<'_>) -> bool {
     cluster.config.failover.is_some() || cluster.has_pacemaker() == Some(true)
 }
 

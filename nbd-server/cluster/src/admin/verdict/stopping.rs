@@ -4,6 +4,7 @@ use super::Cause;
 use super::cluster_view::ClusterView;
 use super::harm::Answer;
 use super::outage;
+use super::plan::is_managed;
 use super::redundancy::Redundancy;
 use super::words::list;
 use crate::admin::quorums::quorum_of;
@@ -156,6 +157,10 @@ fn with_primary(cluster: &ClusterView<'_>, redundancy: &Redundancy<'_>, node: &s
         {
             Stopping::Degrades(format!("another node takes over, but {}", found.text))
         }
+        (true, _) if let Some(user) = remote_user(cluster, node) => Stopping::Degrades(format!(
+            "{user} uses the disk through {node}, and its I/O waits until another node is Primary; \
+             run replctl demote --force on {node}, and then replctl promote on {user}"
+        )),
         (true, "") => Stopping::Safe(format!("the other nodes continue without {node}")),
         (true, reasons) => Stopping::Degrades(format!(
             "the others do not need {node} now, but {reasons}; stop no other host until that has passed"
@@ -163,6 +168,15 @@ fn with_primary(cluster: &ClusterView<'_>, redundancy: &Redundancy<'_>, node: &s
         (false, "") => Stopping::Never(format!("{effect}: the cluster has too few nodes")),
         (false, reasons) => Stopping::NotYet(format!("{effect}: {reasons}")),
     }
+}
+
+/// Returns another host whose device is connected to `node`, if no manager would promote a node for it.
+fn remote_user<'a>(cluster: &ClusterView<'a>, node: &str) -> Option<&'a str> {
+    let leases = cluster.report(node)?.write_leases.iter();
+    let mut owners = leases
+        .filter(|lease| lease.connected == Some(true))
+        .filter_map(|lease| lease.owner.as_deref());
+    owners.find(|owner| *owner != node && !is_managed(cluster))
 }
 
 /// Whether a node that is about to take over can do that with only the selected nodes.

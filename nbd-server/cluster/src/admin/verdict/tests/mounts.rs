@@ -261,3 +261,23 @@ fn a_last_resort_mounts_the_volume_only_after_its_promotion() {
         );
     }
 }
+
+#[test]
+fn the_stop_of_a_primary_warns_of_a_mount_on_another_host() {
+    for (owner, connected, warns) in [("a", true, false), ("b", false, false), ("b", true, true)] {
+        let mut scene = Scene::new("abw");
+        scene.report("a").write_leases = vec![crate::admin::WriteLeaseStatus {
+            volume: "db".into(),
+            number: 1,
+            owner: Some(owner.into()),
+            connected: Some(connected),
+            known_record: None,
+            rewinding: false,
+            can_finish: None,
+        }];
+        match scene.verdict().stop_of("a") {
+            Stopping::Degrades(text) => assert!(warns && text.ends_with("promote on b"), "{text}"),
+            other => assert!(!warns && matches!(other, Stopping::Safe(_)), "{other:?}"),
+        }
+    }
+}
