@@ -231,6 +231,9 @@ pub(super) fn setup(pair: Pair<'_>) -> Found {
     if let Ok(Some(found)) = not_joined(pair) {
         return Ok(vec![found.explaining(&STORAGE_KEYS)]);
     }
+    if let Ok(Some(found)) = bypassed(pair) {
+        return Ok(vec![found.explaining(&STORAGE_KEYS)]);
+    }
     let (active, standby) = pair.names();
     let (Some(ours), Some(theirs)) = pair.get(&SUPERVISOR)? else {
         return Ok(Vec::new());
@@ -289,6 +292,32 @@ pub fn not_joined(pair: Pair<'_>) -> Result<Option<Cause>, Unknown> {
     Ok(Some(
         Cause::difference(standby, Code::Unprotected, Harm::NoStart, text, remedy).with([step]),
     ))
+}
+
+/// Finds an active host without the service that the standby is set up for.
+fn bypassed(pair: Pair<'_>) -> Result<Option<Cause>, Unknown> {
+    let ((ours, theirs), (active, standby)) = (pair.get(&CONFIG_FILE)?, pair.names());
+    let (own, other) = pair.get(&LOADED)?;
+    // Otherwise the standby has missed a revert, which has its own cause.
+    let is_current =
+        (ours.reverted_at).is_none_or(|(then, _)| theirs.protected_in_epoch > Some(then));
+    let is_bypassed = (ours.step, theirs.step) == (Step::Idle, Step::Protected)
+        && (own.service.is_none() && other.service.is_some() && is_current);
+    Ok(is_bypassed.then(|| {
+        let text = format!(
+            "{standby} is set up for a service, which cannot start while {active} has the disk"
+        );
+        let remedy = format!("unmount the volumes on {active}, and run replctl demote there");
+        let replctl = |text, arguments| Advice::replctl(pair.config, active, text, arguments);
+        Cause::difference(active, Code::Unprotected, Harm::Drift, text, remedy).with([
+            Advice::manual(
+                active,
+                "stop the programs that use the volumes, and unmount these",
+            ),
+            replctl("leave the disk to the service", "demote"),
+            replctl("set this host up as a standby", "protect --yes"),
+        ])
+    }))
 }
 
 /// Rates the keys of `[service]` that change what the phones get.

@@ -612,3 +612,21 @@ fn a_host_with_only_a_copy_of_the_config_needs_protect() {
     facts_of(&mut scene, "b").set(&SUPERVISOR, Ok(None));
     assert_eq!(scene.commands(), ["b# replctl protect --yes"]);
 }
+
+#[test]
+fn a_primary_without_the_service_of_its_standby_is_not_ok() {
+    let mut scene = equal("abw");
+    let facts = facts_of(&mut scene, "a");
+    edit(facts, CONFIG_FILE, |file| {
+        (file.step, file.storage_digest) = (Step::Idle, None);
+    });
+    edit(facts, LOADED, |loaded| loaded.service = None);
+    facts.set(&SUPERVISOR, Ok(None));
+    (scene.report("a").service, scene.config.service) = (None, None);
+    scene.config.failover = None;
+    assert_eq!(scene.verdict().health, Health::Degraded);
+    assert_eq!(
+        scene.commands(),
+        ["a# replctl demote", "a# replctl protect --yes"]
+    );
+}
