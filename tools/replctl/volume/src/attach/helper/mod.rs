@@ -4,7 +4,7 @@
 mod line;
 mod owner;
 
-use std::ffi::OsString;
+use std::ffi::{CString, OsString};
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::os::unix::process::CommandExt;
@@ -44,16 +44,20 @@ const BLANK_BYTES: usize = 1 << 20;
 /// Runs the helper if this program has its name, and returns the exit code.
 pub fn run_if_named(args: &[OsString]) -> Option<u8> {
     let name = Path::new(args.first()?).file_name()?.to_str()?;
+    if !matches!(name, "mount.replicator" | "umount.replicator") {
+        return None;
+    }
+    // After the `exec` below, `ps` would show the process as "exe".
+    let _ = CString::new(name).map(|name| nix::sys::prctl::set_name(&name));
     let result = match name {
         // `mount` and `umount` remove that variable.
-        "mount.replicator" | "umount.replicator" if std::env::var_os("PATH").is_none() => {
+        _ if std::env::var_os("PATH").is_none() => {
             let mut again = Command::new("/proc/self/exe");
             let error = again.arg0(name).args(&args[1..]).env("PATH", PATH).exec();
             Err(failed!("cannot run itself: {error}"))
         }
         "mount.replicator" => Line::parse(args).and_then(|line| mount(&line)),
-        "umount.replicator" => unmount(&args[1..]),
-        _ => return None,
+        _ => unmount(&args[1..]),
     };
     Some(result.map_or_else(
         |failure| {
@@ -136,12 +140,14 @@ fn take(line: &Line, config: &Config, node: &Node, cancel: Cancel<'_>) -> Result
     let _lock = lock(&socket)?;
     let device = super::device_for(node, &line.volume);
     let was_attached = super::works(&device);
-    let is_primary = status_of(node)?.role == Role::Primary;
+    let status = status_of(node)?;
+    let is_primary = status.role == Role::Primary;
     let go_on = || match cancel() {
         true => Err(failed!("interrupted, so {} is not mounted", line.source)),
         false => Ok(()),
     };
     let steps = || {
+        owner::refuse_follower(node, &status, &line.volume)?;
         if !is_primary {
             owner::refuse_other(config, node)?;
             go_on()?;
@@ -149,7 +155,10 @@ fn take(line: &Line, config: &Config, node: &Node, cancel: Cancel<'_>) -> Result
         }
         go_on()?;
         let args = AttachArgs::plain(&line.volume, &device, STEP_SECONDS);
-        super::attach(&line.config, line.node.clone(), &args)?;
+        // The other host's device may connect while `attach` waits for its lease.
+        super::attach(&line.config, line.node.clone(), &args).or_else(|failure| {
+            owner::refuse_follower(node, &status_of(node)?, &line.volume).and(Err(failure))
+        })?;
         go_on()?;
         provide_file_system(line, config, &device)?;
         go_on()?;

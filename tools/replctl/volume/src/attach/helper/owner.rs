@@ -7,7 +7,7 @@ use std::time::Duration;
 use repl_base::Failure;
 use repl_base::nodes::queries::ask_all;
 use repl_base::system::processes;
-use repl_cluster::admin::SilenceKind;
+use repl_cluster::admin::{SilenceKind, Status};
 use repl_cluster::config::{Config, Node};
 
 /// How long a host may take to accept a connection.
@@ -54,6 +54,21 @@ pub(super) fn refuse_other(config: &Config, me: &Node) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// Refuses if the device of another host has followed the Primary to this node.
+pub(super) fn refuse_follower(me: &Node, status: &Status, volume: &str) -> Result<(), Failure> {
+    let leases = status.write_leases.iter();
+    let mut owners = leases
+        .filter(|lease| lease.volume == volume && lease.connected == Some(true))
+        .filter_map(|lease| lease.owner.as_ref());
+    match owners.find(|owner| **owner != me.name) {
+        Some(host) => Err(failed!(
+            "{host} has {volume} in use, and its device continues through this host: unmount it \
+             there first"
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Whether a unit has asked for the mount, so that no admin has decided to take the volume.
