@@ -171,7 +171,11 @@ pub(super) fn cause(cluster: &ClusterView<'_>, known: &[Cause]) -> Option<Cause>
         _ if cluster.is_complete() && !is_new(cluster) && cluster.reports().all(lacks_quorum) => {
             (Code::NoQuorum, "no node reaches a majority".to_owned())
         }
-        _ if cluster.is_complete() => (Code::NoPrimary, "no node can be promoted".to_owned()),
+        _ if cluster.is_complete() => {
+            let all_answer = cluster.names().all(|name| cluster.silence(name).is_none());
+            let which = if all_answer { "" } else { " that answers here" };
+            (Code::NoPrimary, format!("no node{which} can be promoted"))
+        }
         _ => {
             return cluster
                 .reports()

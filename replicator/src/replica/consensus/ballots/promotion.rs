@@ -369,8 +369,8 @@ fn check_win<M: Memory>(cx: &Context<'_, M>, nodes: &[NodeReport]) -> AdminResul
         newest_config(&voters).is_some_and(|c| quorum::may_lead(&c.config, cx.own.incarnation));
     let text = match cx.conditions.obstacle_to(Action::Lead) {
         _ if !may_lead => {
-            "this node is not a member of the resource: promote another node, then run replctl \
-             status there to see how this node can join"
+            "this node is not a member of the resource, so it may lack the newest writes: promote \
+             another node, then run replctl status there to see how this node can join"
         }
         None => return Ok(()),
         Some(Condition::Inconsistent) => return Err(inconsistent_error(cx.conditions)),

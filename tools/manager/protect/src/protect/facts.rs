@@ -130,6 +130,9 @@ pub(super) struct Survey {
     pub(super) immutable: Vec<PathBuf>,
     /// The volumes' files outside the directories. `None` if a volume is not mounted.
     pub(super) left_behind: Option<Vec<PathBuf>>,
+    /// Whether the service uses the mount points themselves, so that a revert copies nothing.
+    #[serde(default)]
+    pub(super) has_only_mounts: bool,
     pub(super) reload: Reload,
 }
 

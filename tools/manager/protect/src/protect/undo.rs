@@ -25,6 +25,7 @@ pub(super) fn survey(job: &mut Job<'_>, route: Route) -> Result<Survey, Failure>
     let mut survey = reload::survey(job, Edit::Removal)?;
     survey.warnings.extend(undo_file::loss(job));
     survey.warnings.extend(carried::unused_edits(job));
+    survey.has_only_mounts = job.directories().is_empty();
     match route {
         // Only `repld` knows that this host is not the Primary.
         Route::Leave => drop(status_of(job.node)?),

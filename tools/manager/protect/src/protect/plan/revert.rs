@@ -145,6 +145,18 @@ pub(in crate::protect) fn left_behind_text(paths: &[PathBuf]) -> Option<String> 
 
 fn to_local(facts: &Facts, steps: Steps) -> Plan {
     let me = &facts.me;
+    if facts.survey.has_only_mounts {
+        let outcome = format!("No host takes over the service from {me} by itself any more.");
+        return Plan {
+            summary: format!(
+                "The service returns to the units of {me}. Its files stay on the volumes."
+            ),
+            risks: vec![
+                "the service is restarted, and has no automatic failover afterwards".to_owned(),
+            ],
+            ..Plan::new(steps.0, outcome)
+        };
+    }
     let outcome = format!("{me} no longer uses the replicated disk for the service.");
     Plan {
         summary: format!(
