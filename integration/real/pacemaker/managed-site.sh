@@ -229,7 +229,11 @@ follow_check() {
 }
 # follow_status HOST: runs there the commands that the verdict gives against Pacemaker's obstacles
 follow_status() {
-    local commands
-    commands=$(on "$1" "replctl status --all" | sed -n '/\[pacemaker-blocks\]$/,/^$/s/^    \(c[ri][mb]\)/\1/p')
-    run "$1" "set -e; $commands"
+    # On a busy machine, Pacemaker may not answer in time for one verdict.
+    wait_for 60 "the verdict on $1 has commands for Pacemaker" keep_commands_of_status "$1"
+    run "$1" "set -e; $(< "$T/commands-of-status")"
+}
+keep_commands_of_status() {
+    on "$1" "replctl status --all" | sed -n '/\[pacemaker-blocks\]$/,/^$/s/^    \(c[ri][mb]\)/\1/p' > "$T/commands-of-status"
+    [ -s "$T/commands-of-status" ]
 }
