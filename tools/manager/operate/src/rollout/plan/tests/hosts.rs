@@ -295,7 +295,7 @@ impl Procedure for Cluster {
 }
 
 impl Model for Cluster {
-    /// The rescues of this command are the guards of the standbys.
+    /// The rescues of this command run on the standbys.
     fn end_process(&mut self) {
         self.machines
             .iter_mut()
