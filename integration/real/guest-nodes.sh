@@ -63,7 +63,6 @@ cluster() {
     for n in "${names[@]}"; do within 30 answers "$n"; done
     promote pbx-a
     within 30 settled pbx-a
-    within 30 ctl pbx-a upgrade > /dev/null
 }
 
 # holder nbdN: prints the pid of the device's holder

@@ -31,7 +31,6 @@ for n in "${names[@]}"; do ctl "$n" create > "$T/create.log" 2>&1 || die "create
 for n in "${names[@]}"; do start "$n" && wait_for 30 "$n answers" answers "$n"; done
 promote pbx-a
 wait_for 10 "the standby follows" caught_up pbx-b pbx-a
-ctl pbx-a upgrade > "$T/upgrade.log" 2>&1 < /dev/null || die "upgrade"
 
 logged=$(wc -l < "$T/pbx-a.log") failed=
 for what in "to fresh blocks" "over old data"; do

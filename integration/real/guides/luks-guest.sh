@@ -40,7 +40,6 @@ volume='nbd+unix:///data?socket=/run/replicator/pbx/nbd.sock'
 text_of_boot() { yes "$(< $share/data) of boot $1" | head -c 1M; }
 # Takes the data through the undo file and the rewind file.
 overwrite_and_rewind() {
-    within 60 replctl upgrade
     must replctl mark "boot $boot"
     head -c 1M /dev/urandom | must nbdcopy --flush - "$volume"
     must replctl rewind --yes --to "boot $boot"

@@ -74,8 +74,6 @@ for n in "${names[@]}"; do wait_for 30 "auto-failover reports on $n" service_rep
 wait_for 30 "the service runs on pbx-a" service_report pbx-a 'report["phase"] == "running"'
 follow ../../README "A protected phone system"
 follow operate "Move the service"
-# An adopted disk starts at feature level 0.
-run pbx-b "replctl upgrade"
 follow operate "Update without stopping the service"
 
 for page in from-drbd status clients operate ../../README; do all_followed $page; done

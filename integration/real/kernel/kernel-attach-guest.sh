@@ -1,10 +1,10 @@
 #!/bin/bash
 # PID 1 of the second guest of kernel.sh. Tests "replctl attach" with the kernel's client, on three
-# nodes inside the guest. The resource is below feature level 2 until the last part, so nbd-client
-# attaches the devices. mount.sh tests the holder.
+# nodes inside the guest. mount.sh tests the reconnection of a device.
 . "$(dirname "$0")/../guest-nodes.sh"
 
-ONLY_SOCKETS=1 write_config data=64MiB rec=64MiB
+MORE_CONFIG=$'[[volume]]\nname = "prompts"\nsize = "16MiB"\nread_only = true'
+ONLY_SOCKETS=1 cluster data=64MiB rec=64MiB
 replctl() { ctl pbx-a "$@"; }
 has_quorum() { answers pbx-a && grep -q '; quorum' /run/status; }
 no_quorum() { answers pbx-a && grep -q 'NO QUORUM' /run/status; }
@@ -12,28 +12,16 @@ attached() { [ -e "/sys/block/$1/pid" ]; }
 detached() { ! attached "$1"; }
 attach_by_hand() { must nbd-client -unix /run/pbx-a/nbd.sock -N "$1" -b 4096 "${@:3}" "$2"; }
 
-# A resource that begins with an adopted disk has feature level 0.
-mkdir -p $disk/pbx-a/data
-truncate -s 64M $disk/pbx-a/data/{data,rec}.img
-must replctl create --adopt > /dev/null
-start pbx-a
-within 30 answers pbx-a
-must replctl promote
-for n in pbx-b pbx-c; do
-    must ctl "$n" create > /dev/null
-    start "$n"
-    within 30 answers "$n"
-    must replctl replace --timeout 300 "$n" <<< "$n"
-done
-
-# with CLIENT: tests attach and detach. CLIENT names the client in the progress message.
+# with CLIENT VOLUME: tests attach and detach. CLIENT names the client in the progress message.
 with() {
-    does 0 pbx-a attach data /dev/nbd0
-    does 0 pbx-a attach data /dev/nbd0
-    does 0 pbx-a attach --check data /dev/nbd0
-    does 1 pbx-a attach data /dev/nbd1
-    expect_text "/dev/nbd0"
-    detached nbd1 || fail "there are two devices"
+    does 0 pbx-a attach "$2" /dev/nbd0
+    does 0 pbx-a attach "$2" /dev/nbd0
+    does 0 pbx-a attach --check "$2" /dev/nbd0
+    if [ "$2" = data ]; then
+        does 1 pbx-a attach data /dev/nbd1
+        expect_text "/dev/nbd0"
+        detached nbd1 || fail "there are two devices"
+    fi
     does 0 pbx-a attach rec /dev/nbd1
     does 0 pbx-a detach /dev/nbd1
     detached nbd1 || fail "/dev/nbd1 is still attached"
@@ -42,17 +30,18 @@ with() {
     detached nbd0 || fail "/dev/nbd0 is still attached"
     # A process has the device open while it is not attached.
     exec 5< /dev/nbd0
-    does 1 pbx-a attach --check data /dev/nbd0
-    does 1 pbx-a attach --timeout 0 data /dev/nbd0
+    does 1 pbx-a attach --check "$2" /dev/nbd0
+    does 1 pbx-a attach --timeout 0 "$2" /dev/nbd0
     expect_text "has it open"
     exec 5<&-
-    does 0 pbx-a attach data /dev/nbd0
+    does 0 pbx-a attach "$2" /dev/nbd0
     does 0 pbx-a detach /dev/nbd0
     say "attached and detached by $1"
 }
-with "nbd-client 3.24"
-newer=$share/newer
-PATH=$newer:$PATH with "nbd-client 3.27"
+with "a holder" data
+# A read-only volume has no write lease, so nbd-client attaches it.
+with "nbd-client 3.24" prompts
+PATH=$share/newer:$PATH with "nbd-client 3.27" prompts
 
 # few_pids COMMAND...: while the command runs, new processes get the numbers 300 to 399 only
 few_pids() {
@@ -152,34 +141,22 @@ within 60 test -e /run/written
 wait $writer || fail "the writer met an error"
 say "without a majority a write waits"
 
-end KILL pbx-a
-dd if=/dev/nbd0 of=/dev/null bs=4096 count=1 status=none || fail "nothing of it is cached: this shows nothing"
-does 1 pbx-a attach --check data /dev/nbd0
-start pbx-a
-within 30 answers pbx-a
-must replctl promote
-does 1 pbx-a attach --check data /dev/nbd0
-does 1 pbx-a attach data /dev/nbd0
-umount /mnt/fs
-does 0 pbx-a detach /dev/nbd0
-does 0 pbx-a attach data /dev/nbd0
-must mount /dev/nbd0 /mnt/fs
-[ "$(cat /mnt/fs/text)" = waited ] || fail "the file is not there"
 must umount /mnt/fs
 does 0 pbx-a detach /dev/nbd0
-say "a device whose server is gone, or was restarted, is not attached, whatever is cached"
 
-does 0 pbx-a attach --take-over data /dev/nbd0
-[ ! -e /run/replicator-attached/dev-nbd0/holder ] || fail "a device has a holder below feature level 2"
-does 0 pbx-a resize --timeout 120 data 96MiB
-[ "$(cat /sys/block/nbd0/size)" = $((96 << 11)) ] || fail "the device has not grown"
-within 30 replctl upgrade
-must mount /dev/nbd0 /mnt/fs
+does 0 pbx-a attach prompts /dev/nbd0
+exec 5< /dev/nbd0
+dd if=/dev/nbd0 of=/dev/null bs=4096 count=1 status=none || fail "it cannot be read"
 does 12 pbx-a restart
 expect_text /dev/nbd0
-must umount /mnt/fs
+end KILL pbx-a
+dd if=/dev/nbd0 of=/dev/null bs=4096 count=1 status=none || fail "nothing of it is cached: this shows nothing"
+does 1 pbx-a attach --check prompts /dev/nbd0
+start pbx-a
+promote pbx-a
+does 1 pbx-a attach --check prompts /dev/nbd0
+exec 5<&-
 does 0 pbx-a detach /dev/nbd0
-with "a holder"
-say "a device from before the upgrade keeps working, and bars a restart"
+say "a device without a holder bars a restart, and is not attached after a crash, whatever is cached"
 touch $share/passed
 off

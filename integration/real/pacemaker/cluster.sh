@@ -158,7 +158,7 @@ for fault in "${faults[@]}"; do under "$fault"; done
 primary=$(active) fault="the mark"
 on_primary() { enter "$primary" replctl --config "$T/pbx.toml" "$@"; }
 mkdir "$T/marked" && cp "$T"/rows "$T"/recordings* "$T/marked" || die "no copy of the answered writes"
-on_primary upgrade && on_primary mark "before the mistake" || die "no mark"
+on_primary mark "before the mistake" || die "no mark"
 goes_on
 kill "${writers[@]}"
 enter "$primary" runuser -u postgres -- "$pgbin/psql" -qc 'drop table calls' || die "drop table"
