@@ -36,20 +36,22 @@ pub fn standbys() -> Vec<Host> {
 
 fn hosts(name: &str) -> Vec<Host> {
     let releases = fs::read_dir(PACKS).unwrap();
-    let hosts = Vec::from_iter(releases.map(|release| unpack(&release.unwrap().path(), name)));
+    let packs = releases.map(|release| release.unwrap().path().join("protected.tar.xz"));
+    let packs = packs.filter(|pack| pack.exists());
+    let hosts = Vec::from_iter(packs.map(|pack| unpack(&pack, name)));
     assert!(!hosts.is_empty());
     hosts
 }
 
-fn unpack(release: &Path, name: &str) -> Host {
+fn unpack(pack: &Path, name: &str) -> Host {
     let dir = TempDir::new().unwrap();
     let unpacked = Command::new("tar")
         .args(["--no-same-owner", "--strip-components=1", "-xJf"])
-        .arg(release.join("protected.tar.xz"))
+        .arg(pack)
         .arg(name)
         .current_dir(&dir)
         .status();
-    assert!(unpacked.unwrap().success(), "{}", release.display());
+    assert!(unpacked.unwrap().success(), "{}", pack.display());
     let config = Config::load(&dir.path().join("etc/replicator/pbx.toml")).unwrap();
     let mut node = config.node(name).unwrap().1.clone();
     for path in [&mut node.data_dir, &mut node.run_dir] {
