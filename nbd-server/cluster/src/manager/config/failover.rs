@@ -86,6 +86,8 @@ pub(crate) fn implied(root: &Table<'_>, resource: &str) -> Result<Failover> {
 }
 
 fn with_times(table: &Table<'_>, service: Service) -> Result<Failover> {
+    // Stored configs have this key, which has no effect.
+    table.opt_bool("early", "early = false")?;
     Ok(Failover {
         service,
         start_delay: table.milliseconds("start_delay_ms", "start_delay_ms = 0", &START_DELAY)?,

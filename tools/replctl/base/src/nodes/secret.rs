@@ -415,6 +415,10 @@ fn read_keys(node: &Node, typed: Option<&str>) -> Result<Keys, Failure> {
     let unread = |error| failed!("cannot read the secret: {error}");
     // Also accept a whole file, in any supported encoding. Its first line is a comment.
     while input.read_until(b'\n', &mut saved).map_err(unread)? > 0 {
+        // In this form of UTF-16, the end of a line has a second byte.
+        if saved.starts_with(b"\xff\xfe") {
+            input.read_to_end(&mut saved).map_err(unread)?;
+        }
         if Issued::is_in(&saved) {
             input.read_to_end(&mut saved).map_err(unread)?;
             let all = Issued::parse(&saved, &node.name);
