@@ -748,7 +748,7 @@ fn a_query_does_not_change_the_connection_reason() {
     let name = |text: &str| Name::from(text).unwrap();
     let question = Hello {
         version: WIRE_VERSION,
-        level: 0,
+        level: replicator::wire::hello::FEATURE_LEVEL,
         encrypts: false,
         digest: config.digest(),
         resource: name("pbx"),

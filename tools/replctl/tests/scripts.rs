@@ -123,7 +123,7 @@ fn a_primary_that_is_cut_off_asks_to_be_fenced_also_when_the_clock_is_set_back()
         crm_node() { echo 1; }
         ocf_log() { :; }
         attrd_updater() { echo "$@" >> "$state.asked"; }
-        eval "$(sed -n '/^\(tell\|isolated\)()/,/^}/p' ocf/volume)"
+        eval "$(sed -n '/^\(tell\|isolated\)()/,/^}/p' ../pacemaker/ocf/volume)"
         isolated
         touch -d '+1 hour' "$state.isolated"
         for _ in {1..200}; do
@@ -162,7 +162,7 @@ fn the_agent_unmounts_only_after_an_error_of_the_device() {
         findmnt() { :; }
         ocf_log() { echo $code; }
         umount() { :; }
-        eval "$(sed -n '/^unmount_dead()/,/^}/{s/! -b/! -d/;p}' ocf/nbd)"
+        eval "$(sed -n '/^unmount_dead()/,/^}/{s/! -b/! -d/;p}' ../pacemaker/ocf/nbd)"
         for code in 0 1 2 74 127 137; do echo "$1" > "$kept"; unmount_dead; done"#;
     assert_eq!(bash(script, dir.path()).stdout, b"74\n");
 }

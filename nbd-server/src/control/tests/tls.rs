@@ -131,7 +131,7 @@ fn a_node_does_not_pass_for_another_one() {
     let name = |text: &str| Name::from(text).unwrap();
     let hello = Hello {
         version: WIRE_VERSION,
-        level: 0,
+        level: replicator::wire::hello::FEATURE_LEVEL,
         encrypts: false,
         digest: config.digest(),
         resource: name("pbx"),

@@ -53,8 +53,8 @@ use supervisor::Moment;
 
 pub use control::Running;
 pub use declared::{
-    awaits_next_start, count_calls, is_set_up, missing_links, obstacles, probe_fault, run_gate,
-    run_hook, update_drop_ins, watchers,
+    HOOK_VARIABLE_OF_0_7_0, HOOK_VERB, awaits_next_start, count_calls, is_set_up, missing_links,
+    obstacles, probe_fault, run_gate, run_hook, update_drop_ins, watchers,
 };
 use driver::Driver;
 pub use network::{announce, interfaces, run_silencer, source};

@@ -42,7 +42,7 @@ enum Helper {
 /// systemd has loaded the new units.
 const VARIABLES_OF_0_7_0: [(&str, &str); 3] = [
     ("REPLICATOR_GATE_UNIT", "gate-unit"),
-    ("REPLICATOR_FREESWITCH_HOOK", "freeswitch-hook"),
+    (failover::HOOK_VARIABLE_OF_0_7_0, failover::HOOK_VERB),
     ("REPLICATOR_CONTAINER_UNIT", "run-container"),
 ];
 

@@ -53,7 +53,7 @@ use offer::OfferWatch;
 use readiness::Readiness;
 pub use readiness::{missing_links, obstacles};
 use recovery::Continuity;
-pub use recovery::hooks::run_hook;
+pub use recovery::hooks::{HOOK_VARIABLE_OF_0_7_0, HOOK_VERB, run_hook};
 use run::Run;
 
 /// The declared service on this host.

@@ -196,10 +196,12 @@ mod tests {
 
     #[test]
     fn the_encoding_matches_the_released_bytes() {
-        let json = br#"{"volumes":[{"slot":2,"lease":{"number":7,"export":"db@x","early_since_ms":null}}],"outcome":"ok","starts_service":true}"#;
+        let json = br#"{"volumes":[{"slot":2,"lease":{"number":7,"export":"db@x"}}],"outcome":"ok","starts_service":true}"#;
+        // 0.7.0 has written one more key, which it does not need either.
+        let released = String::from_utf8_lossy(json).replace("x\"", "x\",\"early_since_ms\":null");
         let dir = tempfile::tempdir().unwrap();
         let names = Names::beside(&dir.path().join("undo.rings"));
-        let mut writer = Writer::create(&names, &serde_json::from_slice(json).unwrap()).unwrap();
+        let mut writer = Writer::create(&names, &serde_json::from_str(&released).unwrap()).unwrap();
         for data in [Some(&b"old"[..]), None] {
             writer
                 .add(Change {

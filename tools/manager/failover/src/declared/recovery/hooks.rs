@@ -29,11 +29,15 @@ const RECORDINGS_WAIT: Duration = Duration::from_secs(3);
 const PRIORITY_CAP: &str = "CPUSchedulingPolicy=other\nLimitRTPRIO=1\n\
     CapabilityBoundingSet=~CAP_SYS_RESOURCE\nLimitNOFILE=999999\n";
 
+/// The subcommand of `replctl` that runs a hook.
+pub const HOOK_VERB: &str = "freeswitch-hook";
+/// The variable in which a drop-in of 0.7.0 names the hook.
+pub const HOOK_VARIABLE_OF_0_7_0: &str = "REPLICATOR_FREESWITCH_HOOK";
+
 /// Returns the lines for `[Service]` in the unit's drop-in.
 pub(crate) fn drop_in(program: &Path, run_dir: &Path, recovers_calls: bool) -> String {
     let [program, run_dir] = [program, run_dir].map(|path| quoted(&path.to_string_lossy()));
-    let line =
-        |key, hook| format!("{key}=-+/usr/bin/env {program} freeswitch-hook {hook} {run_dir}\n");
+    let line = |key, hook| format!("{key}=-+/usr/bin/env {program} {HOOK_VERB} {hook} {run_dir}\n");
     let mut text = line("ExecStartPre", "prepare") + PRIORITY_CAP;
     if recovers_calls {
         // Another stop command would hang up first. SIGTERM is a clean stop too.

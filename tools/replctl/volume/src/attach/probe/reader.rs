@@ -26,7 +26,12 @@ struct Chunk([u8; BYTES]);
 
 /// Returns the command that reads chunk `number`, also after an update has replaced this program.
 pub(super) fn command(path: &Path, number: u64) -> Command {
-    let mut command = Command::new("/proc/self/exe");
+    // The program of the unit tests would take the arguments for names of tests, and succeed.
+    let mut command = Command::new(if cfg!(test) {
+        "false"
+    } else {
+        "/proc/self/exe"
+    });
     command.arg0("replctl").arg("read-device").arg(path);
     command.arg(number.to_string()).stderr(Stdio::null());
     command
