@@ -228,7 +228,7 @@ impl Cluster {
             let (ours, theirs) = UnixStream::pair().expect("a pair of sockets");
             assert!(self.nodes[node].handle.send(ToData::Peer {
                 numbers: Default::default(),
-                level: 0,
+                level: replicator::wire::hello::FEATURE_LEVEL,
                 stream: Stream::Unix(theirs),
                 peer: NodeId(peer as u8),
                 tls: None,
