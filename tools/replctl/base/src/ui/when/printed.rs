@@ -56,14 +56,22 @@ pub(super) fn translate(text: &str, clock: &Clock) -> Result<String, String> {
     Ok(format!("{local} {zone}"))
 }
 
-/// Reads seconds since 1970, as `date +%s` and `journalctl -o short-unix` print them.
+/// Reads seconds since 1970, as `date +%s` and `journalctl -o short-unix` print them, or the
+/// milliseconds and microseconds of JSON.
 fn unix_time(text: &str) -> Option<String> {
     let number = text.strip_prefix('@').unwrap_or(text);
-    let (whole, fraction) = number.split_at(number.find('.').unwrap_or(number.len()));
+    let (whole, fraction) = match number.len() {
+        13 | 16 if number.parse::<u64>().is_ok() => number.split_at(10),
+        _ => number.split_once('.').unwrap_or((number, "")),
+    };
+    let dot = if fraction.is_empty() { "" } else { "." };
     // A shorter number may be a record, and ten digits that begin with 20 a date with an hour.
     let is_time = text.starts_with('@') || (whole.len() == 10 && whole.starts_with('1'));
     let time = Timestamp::strptime("%s", whole).ok().filter(|_| is_time)?;
-    Some(format!("{}{fraction} utc", TimeZone::UTC.to_datetime(time)))
+    Some(format!(
+        "{}{dot}{fraction} utc",
+        TimeZone::UTC.to_datetime(time)
+    ))
 }
 
 /// Reads `an hour ago` and `5 Minutes ago`.
