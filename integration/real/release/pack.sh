@@ -120,6 +120,8 @@ leased() {
     ((level >= 5)) || undo=
     MORE_CONFIG=$undo cluster 16MiB "${volumes[@]}"
     serve pbx-a
+    # A new resource of 0.1.0 has level 0.
+    ((level > 1)) || wait_for 30 "the level is raised" ctl pbx-a upgrade
     change write db 0 60
     change write recordings 1000 30
     write_back
