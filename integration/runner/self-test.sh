@@ -247,7 +247,7 @@ equals "$(within_budget replicator/src/replica/node/turn.rs)" ""
 equals "$(within_budget integration/real/machines.sh | grep -c budget)" 0
 [[ $(within_budget docs/guides/pacemaker.md) == *'short forms run instead: managed'$'\n'*'or soaks: managed-13'* ]] || wrong "a guide's long parts are not named"
 # Every script, and one file from each folder of the product, stand for a change of everything.
-mapfile -t product < <(git ls-files replicator nbd-server tools | awk -F / '!/tests/ && !seen[$1, $2, $3, NF > 4 ? $4 : ""]++')
+mapfile -t product < <(git ls-files replicator nbd-server tools | awk -F / '!/tests/ && !seen[$1, $2, $3, NF > 4 ? $4 : "", NF > 5 ? $5 : ""]++')
 [[ $(within_budget "${product[@]}" "${script[@]}" integration/test.sh) == *'do not fit into the budget: '* ]] || wrong "a change of everything leaves nothing out"
 # The short forms keep their place when all of the product has changed.
 chosen=$(choice want_affected "${product[@]}")
