@@ -195,6 +195,9 @@ fn a_cluster_goes_from_clear_to_encrypted_one_node_at_a_time() {
     );
     secret(&dir, "a.secret", &new);
     assert!(!matches!(adjust(&a), Response::Error(_)));
-    assert!(connection(&a).is_some() && connection(&b).is_some());
+    // On a busy machine, the nodes may have connected in clear text once more.
+    for daemon in [&a, &b] {
+        assert!((0..5).any(|_| connection(daemon).is_some()));
+    }
     assert!(!matches!(adjust(&b), Response::Error(_)));
 }

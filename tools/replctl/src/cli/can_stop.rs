@@ -104,7 +104,7 @@ fn warn_of_mounts(config: &Config, node: &Node) -> bool {
     }
     eprintln!(
         "replctl: warning: the mount of {} ends with this host, and nobody takes over: to move it, \
-         unmount it here, and mount it on another host",
+         unmount it here, run replctl demote, and mount it on another host",
         places.join(", ")
     );
     true

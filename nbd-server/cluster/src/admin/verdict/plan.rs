@@ -127,9 +127,9 @@ pub(super) fn promotion(cluster: &ClusterView<'_>, choice: Choice<'_>) -> Option
         Way::Promotion if Unused::of(cluster).is_some() => promote(
             "for a phone system, see replctl help protect; for a plain disk, promote this node",
         ),
-        Way::Promotion if config.failover.is_none() || is_new(cluster) => {
-            promote("promote this node, unless mount or a cluster manager does that")
-        }
+        Way::Promotion if config.failover.is_none() || is_new(cluster) => promote(
+            "promote this node, or use mount -t replicator, unless a cluster manager does that",
+        ),
         Way::Promotion if cluster.in_maintenance() => {
             cause("no node is promoted during maintenance")
         }

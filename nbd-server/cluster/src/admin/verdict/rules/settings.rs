@@ -296,7 +296,7 @@ pub fn not_joined(pair: Pair<'_>) -> Result<Option<Cause>, Unknown> {
 
 /// Finds an active host without the service that the standby is set up for.
 fn bypassed(pair: Pair<'_>) -> Result<Option<Cause>, Unknown> {
-    let ((ours, theirs), (active, standby)) = (pair.get(&CONFIG_FILE)?, pair.names());
+    let ((ours, theirs), active) = (pair.get(&CONFIG_FILE)?, pair.names().0);
     let (own, other) = pair.get(&LOADED)?;
     // Otherwise the standby has missed a revert, which has its own cause.
     let is_current =
@@ -304,9 +304,7 @@ fn bypassed(pair: Pair<'_>) -> Result<Option<Cause>, Unknown> {
     let is_bypassed = (ours.step, theirs.step) == (Step::Idle, Step::Protected)
         && (own.service.is_none() && other.service.is_some() && is_current);
     Ok(is_bypassed.then(|| {
-        let text = format!(
-            "{standby} is set up for a service, which cannot start while {active} has the disk"
-        );
+        let text = format!("the protected service cannot start, because {active} has the disk and is not set up for it");
         let remedy = format!("unmount the volumes on {active}, and run replctl demote there");
         let replctl = |text, arguments| Advice::replctl(pair.config, active, text, arguments);
         Cause::difference(active, Code::Unprotected, Harm::Drift, text, remedy).with([

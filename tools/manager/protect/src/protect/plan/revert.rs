@@ -76,7 +76,8 @@ pub(super) fn leave(facts: &Facts) -> Plan {
         .line(line, Change::RemoveSection)
         .then(UNLOAD)
         .then([Change::Forget]);
-    let mut outcome = format!("The units of {me} stay disabled, because its files are old.");
+    let mut outcome =
+        format!("The units of {me} stay disabled, because it lacks the current files.");
     if !facts.has_missed_revert {
         outcome +=
             " Repeat this command on the other hosts, and last on the one that runs the service.";
@@ -236,7 +237,10 @@ pub(super) fn add_finish(facts: &Facts, steps: &mut Steps) {
 }
 
 fn add_copy(facts: &Facts, steps: &mut Steps) {
-    let line = "set the original directories aside, and copy the data back";
+    let line = match facts.survey.has_only_mounts {
+        true => "mount the volumes",
+        false => "set the original directories aside, and copy the data back",
+    };
     let is_unknown = facts.survey.left_behind.is_none();
     steps
         .line(line, Change::Promote)
@@ -248,7 +252,7 @@ fn add_copy(facts: &Facts, steps: &mut Steps) {
 /// The units start first, and so need no quorum, unless another host could start on the volumes.
 fn add_local_start(facts: &Facts, is_shared: bool, steps: &mut Steps) {
     if is_shared {
-        steps.line("mark the data on the volumes as old", Change::WithdrawAll);
+        steps.line(withdrawal(facts), Change::WithdrawAll);
     }
     let line = "remove [service] from the config, and start the units";
     steps
@@ -257,11 +261,19 @@ fn add_local_start(facts: &Facts, is_shared: bool, steps: &mut Steps) {
     add_release(facts, is_shared, steps);
 }
 
+/// Returns the words for [`Change::WithdrawAll`].
+fn withdrawal(facts: &Facts) -> &'static str {
+    match facts.survey.has_only_mounts {
+        true => "note on the volumes that the service is no longer protected",
+        false => "mark the data on the volumes as old",
+    }
+}
+
 fn add_release(facts: &Facts, is_withdrawn: bool, steps: &mut Steps) {
     if is_withdrawn {
         steps.line("release the volumes, and reload repld", Change::Unmount);
     } else {
-        let line = "mark the data on the volumes as old, and reload repld";
+        let line = format!("{}, and reload repld", withdrawal(facts));
         steps.line(line, Change::Promote).then([
             Change::MountAll,
             Change::WithdrawAll,

@@ -34,6 +34,8 @@ use line::Line;
 /// The exit code of `mount` and `umount` for a failure.
 const FAILED: u8 = 32;
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin";
+/// The option with which `mount` creates a missing mount point.
+const MAKE_POINT: &str = "X-mount.mkdir";
 /// The time for a promotion, and for an attach or a detach.
 const STEP_SECONDS: u64 = 10;
 /// How long to wait for another mount of the same resource. systemd allows a mount 90 s.
@@ -120,7 +122,8 @@ pub fn mount_for(
     options: &str,
 ) -> Result<(), Failure> {
     let source = format!("{}/{volume}", config.resource);
-    let mut line = Line::of(&source, point, [options, "X-mount.mkdir"], false)?;
+    let others = options.split(',').filter(|option| *option != MAKE_POINT);
+    let mut line = Line::of(&source, point, others.chain([MAKE_POINT]), false)?;
     (line.config, line.node) = (config.file.clone(), Some(node.name.clone()));
     take(&line, config, node, &|| false)?;
     let file = role_file(&as_it_runs(node).nbd_socket());
