@@ -13,7 +13,7 @@ check_scripts() {
         bash -n "$file" || exit 1
     done || return 1
     # Check one file at a time, because one call with all files is many times slower.
-    for file in integration/*.sh integration/{real,real/*,real/*/*,runner,fuzz}/*.sh integration/real/kernel/newer-nbd-client benches/{src,real,real/race}/*.sh tools/{package,packaging/*}.sh .ci/run; do
+    for file in integration/*.sh integration/{real,real/*,real/*/*,runner,fuzz}/*.sh integration/real/kernel/newer-nbd-client benches/{src,real,real/race}/*.sh tools/packaging/*.sh .ci/run; do
         needs_check "$file" || continue
         shellcheck -x -P SCRIPTDIR:integration/real -S warning "$file" || return 1
     done

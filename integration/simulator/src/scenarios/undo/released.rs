@@ -240,7 +240,7 @@ impl<'a> Host<'a> {
         )
     }
 
-    /// Starts this version, and raises the feature level between writes.
+    /// Starts this version, whose promotion raises the feature level, and writes.
     fn upgrade(&mut self) -> Result<(), PowerCut> {
         let (core, deadline) = (&mut self.start(), self.now.after(100 * SECOND));
         let admin = |command| Event::Admin {
@@ -249,7 +249,6 @@ impl<'a> Host<'a> {
         };
         self.run(core, admin(AdminCommand::Promote { deadline }))?;
         self.write(core, 20)?;
-        self.run(core, admin(AdminCommand::RaiseLevel { deadline }))?;
         self.write(core, 22)?;
         self.write(core, 100)
     }
@@ -264,8 +263,10 @@ fn the_points_of_each_release_survive_a_power_cut_at_every_operation_of_an_upgra
         whole.check_points();
         whole.upgrade().unwrap();
         whole.check_points();
-        // The rings of 0.5.0 share the data of the first write too.
-        assert_eq!(whole.sharing_chunks, 2 + u64::from(commit == "0.5.0"));
+        assert_eq!(
+            whole.sharing_chunks, 3,
+            "the rings share the data of each write"
+        );
         for completions in in_shard(0..u64::MAX - whole.completions_left) {
             println!("{commit}: the power fails after {completions} operations");
             let mut host = Host::new(&release, completions);

@@ -106,6 +106,7 @@ pub(super) fn an_upgrade_keeps_the_recent_points_beside_a_full_hourly_ring() {
     write_back(&mut c, 0, 10);
     let recent = newest(&mut c);
     c.install_this_version();
+    c.run_for(SECOND);
     c.crash(B, KILL);
     c.restart_and_catch_up(A, B);
     assert_eq!(c.raise_level(A), Ok(()));
