@@ -112,7 +112,7 @@ restore
 [ "$(cat /mnt/fs/text)" = old ] || fail "the file is not that of the backup"
 say "a backup is restored as docs/guides/images.md says"
 
-# attach must warn about another client, such as a restore that is still running.
+# A client that only reads does not keep a device from getting the write lease.
 must umount /mnt/fs
 does 0 pbx-a detach /dev/nbd0
 # nbdcopy stays connected, because nothing reads its output.
@@ -122,7 +122,7 @@ other=$!
 has_clients() { answers pbx-a && grep -q '^  clients: detach' /run/status; }
 within 20 has_clients
 does 0 pbx-a attach data /dev/nbd0
-expect_text "other clients are connected to data"
+[ -e /run/replicator-attached/dev-nbd0/holder ] || fail "the device has no holder"
 kill $other
 must mount /dev/nbd0 /mnt/fs
 
