@@ -39,7 +39,7 @@ compile_released() {
     git -C "$root" archive "$commit" | tar xm -C "$source" || die "no sources of $commit"
     # The scripts install these files of the release from today's paths.
     (cd "$source/tools" && mkdir -p packaging pacemaker fence &&
-        ln -s ../systemd ../packages/witness packaging && ln -s ../ocf pacemaker && ln -s ../reset-when-fenced fence) || die "no links"
+        ln -s ../systemd ../packages/{debian,witness} packaging && ln -s ../ocf pacemaker && ln -s ../reset-when-fenced fence) || die "no links"
     if ! grep -q '^\[profile\.ci\]' "$source/Cargo.toml"; then
         sed -i -e '/^serde = /s/"derive"/"derive", "alloc"/' \
             -e 's/^tracing = .*/tracing = { version = "0.1", default-features = false, features = ["std"] }/' \
