@@ -180,11 +180,11 @@ impl Node {
     }
 
     /// Applies all records, and waits until their memory is free, except for 2 MiB of zeroes
-    /// and the core's few lasting blocks.
+    /// and the 36 blocks that the core keeps.
     pub(crate) fn await_free_memory(&self) {
         self.hold();
         self.command(AdminCommand::ResumeIo).expect("a hold");
-        self.wait_for(|snapshot| snapshot.memory_used_bytes <= (2 << 20) + (256 << 10));
+        self.wait_for(|snapshot| snapshot.memory_used_bytes <= (2 << 20) + 36 * 4096);
     }
 
     /// Makes a block that was written unreadable, by changing it in the store.

@@ -7,6 +7,7 @@ run pbx-a "mount -o remount,ro /srv/pbx && ! touch /srv/pbx/file && mount -o rem
 refused pbx-a "busy" "cd /srv/pbx && umount /srv/pbx"
 run pbx-a "$(readme 2 3)"
 is_released pbx-a || die "umount has left something behind"
+wait_for 30 "the verdict advises the mount" on pbx-a "replctl status --all | grep -q 'mount /srv/pbx$'"
 
 say "a failed and an interrupted mount"
 refused pbx-b "mount.replicator:" "mount -o no-such-option /srv/pbx"

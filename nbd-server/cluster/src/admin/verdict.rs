@@ -244,6 +244,9 @@ pub struct Judgement {
     /// Whether another node would take over from the Primary.
     #[serde(skip)]
     pub has_successor: bool,
+    /// Whether a standby runs `auto-failover`.
+    #[serde(skip)]
+    pub has_auto_failover: bool,
     /// Whether the differences include those from the active host.
     #[serde(skip)]
     has_model: bool,
@@ -321,6 +324,7 @@ impl Judgement {
                 .filter_map(|cause| cause.node)
                 .collect(),
             has_successor: redundancy.is_some_and(Redundancy::has_successor),
+            has_auto_failover: summary::has_auto_failover(&cluster),
             has_model: service
                 .primary()
                 .and_then(|name| cluster.report(name))

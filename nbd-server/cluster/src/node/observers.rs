@@ -16,7 +16,7 @@ use crate::config::history::History;
 use crate::config::{Config, Node, compare};
 use crate::host::memo::Memo;
 use crate::host::threads::lock;
-use crate::host::{bounded, mount_table};
+use crate::host::{bounded, fstab, lossy, mount_table};
 use crate::manager::admin::containers::{self, Containers};
 use crate::manager::admin::service::ServiceReport;
 use crate::manager::config::service::ServiceConfig;
@@ -72,6 +72,10 @@ pub fn all() -> Vec<Observer> {
                 .transpose()?;
             let used = used.iter().flatten();
             Ok(used.map(|device| device.remount(config, node)).collect())
+        }),
+        observer(&topics::FSTAB, |config, _| {
+            let table = lossy::read("/etc/fstab").map_err(|error| error.to_string())?;
+            Ok(helper_points(&table, &config.resource))
         }),
         observer(&topics::ROOM, room::outgrown),
         observer(&topics::CONTAINERS, containers),
@@ -201,6 +205,14 @@ fn not_enabled(dir: &Path, resource: &str) -> Seen<Vec<String>> {
     ))
 }
 
+fn helper_points(table: &str, resource: &str) -> Vec<String> {
+    let is_ours = |line: &fstab::Line<'_>| {
+        line.kind == "replicator" && line.source.split('/').next() == Some(resource)
+    };
+    let point = |line: fstab::Line<'_>| mount_table::unescape(line.point).display().to_string();
+    fstab::lines(table).filter(is_ours).map(point).collect()
+}
+
 fn shares(service: &ServiceConfig) -> Seen<BTreeSet<String>> {
     let table = mount_table::read().map_err(|error| format!("cannot read the mounts: {error}"))?;
     Ok(shares_in(&table, service))
@@ -238,6 +250,12 @@ mod tests {
             mounts.map(|(point, kind)| format!("2 1 0:9 / {point} rw - {kind} nas:/x rw\n"));
         let found = shares_in(&table.concat(), &config.service.unwrap());
         assert_eq!(Vec::from_iter(found), ["/spool/calls"]);
+    }
+
+    #[test]
+    fn only_the_lines_for_the_helper_and_this_resource_give_mount_points() {
+        let table = "pbx/db /srv/a\\040b replicator\nrec/db /b replicator\npbx/db /c zfs";
+        assert_eq!(helper_points(table, "pbx"), ["/srv/a b"]);
     }
 
     #[test]

@@ -9,6 +9,8 @@ pub struct Line<'a> {
     pub source: &'a str,
     /// The mount point, or `none` for swap.
     pub point: &'a str,
+    /// The type of file system. Empty if the line has none.
+    pub kind: &'a str,
     /// The options, separated by commas. Empty if the line has none.
     pub options: &'a str,
 }
@@ -21,7 +23,8 @@ pub fn lines(text: &str) -> impl Iterator<Item = Line<'_>> {
             number,
             source: fields.next().filter(|first| !first.starts_with('#'))?,
             point: fields.next()?,
-            options: fields.nth(1).unwrap_or_default(),
+            kind: fields.next().unwrap_or_default(),
+            options: fields.next().unwrap_or_default(),
         })
     })
 }

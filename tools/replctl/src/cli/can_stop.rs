@@ -102,11 +102,15 @@ fn warn_of_mounts(config: &Config, node: &Node) -> bool {
     if is_managed || places.is_empty() {
         return false;
     }
-    eprintln!(
-        "replctl: warning: the mount of {} ends with this host, and nobody takes over: to move it, \
-         unmount it here, run replctl demote, and mount it on another host",
-        places.join(", ")
-    );
+    let sequel = match judge(config, &ask_all(config, node)).has_auto_failover {
+        true => "another host then starts the protected service",
+        false => {
+            "nobody takes over: to move it, unmount it here, run replctl demote, and mount it on \
+             another host"
+        }
+    };
+    let places = places.join(", ");
+    eprintln!("replctl: warning: the mount of {places} ends with this host, and {sequel}");
     true
 }
 

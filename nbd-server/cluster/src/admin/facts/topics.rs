@@ -58,6 +58,8 @@ pub const SHARES: Topic<BTreeSet<String>> = Topic::new("shares", "shares", 30);
 pub(crate) const ROOM: Topic<Vec<Outgrown>> = Topic::new("room", "free space and stores", 60);
 /// The devices that are in use. Empty under `auto-failover`, which sets them up itself.
 pub const MOUNTS: Topic<Vec<Remount>> = Topic::new("mounts", "mounts", 10);
+/// The mount points that `/etc/fstab` gives the mount helper for this resource.
+pub(crate) const FSTAB: Topic<Vec<String>> = Topic::new("fstab", "mounts", 60);
 pub const LAST_MOUNTS: Topic<Option<LastMounts>> = Topic::new("last-mounts", "mounts", 0);
 
 /// Follows a program's name in [`VERSIONS`], for a server that has not restarted since its upgrade.

@@ -189,7 +189,10 @@ impl<'a> ClusterView<'a> {
                 .findings
                 .iter()
                 .any(|f| f.code() == Some(Code::NoAutoFailover) && f.severity != Severity::Notice);
-        is_abandoned || report.service.as_ref().is_some_and(|own| own.down)
+        // A Primary that is not set up for the service keeps it from starting on the other hosts.
+        let mut own = self.differences.iter().filter(|found| found.is_of(name));
+        let is_in_the_way = own.any(|found| found.is(Code::Unprotected)) && serves(report);
+        is_abandoned || is_in_the_way || report.service.as_ref().is_some_and(|own| own.down)
     }
 
     pub(crate) fn is_witness(&self, name: &str) -> bool {

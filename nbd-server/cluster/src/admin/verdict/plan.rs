@@ -127,6 +127,9 @@ pub(super) fn promotion(cluster: &ClusterView<'_>, choice: Choice<'_>) -> Option
         Way::Promotion if Unused::of(cluster).is_some() => promote(
             "for a phone system, see replctl help protect; for a plain disk, promote this node",
         ),
+        Way::Promotion if let Some(step) = mounts::from_fstab(cluster, host) => {
+            cause("no node is Primary").with([step])
+        }
         Way::Promotion if config.failover.is_none() || is_new(cluster) => promote(
             "promote this node, or use mount -t replicator, unless a cluster manager does that",
         ),

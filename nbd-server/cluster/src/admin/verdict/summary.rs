@@ -175,7 +175,7 @@ fn outlook(cluster: &ClusterView<'_>, redundancy: &Redundancy<'_>, subject: &str
 }
 
 /// Whether a standby runs `auto-failover`. The asking host's config decides only if none reports that.
-fn has_auto_failover(cluster: &ClusterView<'_>) -> bool {
+pub(super) fn has_auto_failover(cluster: &ClusterView<'_>) -> bool {
     let standbys = cluster.reports().filter(|r| r.role == Role::Secondary);
     let runs = standbys.filter_map(|r| Some(r.service.as_ref()?.phase.is_some()));
     runs.max().unwrap_or(cluster.config.failover.is_some())

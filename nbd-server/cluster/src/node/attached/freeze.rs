@@ -40,7 +40,10 @@ impl Probe {
     ) -> io::Result<bool> {
         if self.waiting.is_none() && self.started_at.is_none_or(|at| now >= at + PERIOD) {
             let mut command = Command::new("rmdir");
-            command.arg(dir.join("x".repeat(NAME_BYTES)));
+            // With a locale, the error's text would cost dozens of opened files.
+            command
+                .arg(dir.join("x".repeat(NAME_BYTES)))
+                .env("LC_ALL", "C");
             let started = command.stdin(Stdio::null()).stderr(Stdio::null()).spawn();
             let started = started.map_err(|why| io::Error::other(format!("rmdir fails: {why}")))?;
             if !child::exits_within(&started, ANSWER_TIME) {

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use super::is_managed;
 use crate::admin::advice::Action;
-use crate::admin::facts::topics::LAST_MOUNTS;
+use crate::admin::facts::topics::{FSTAB, LAST_MOUNTS};
 use crate::admin::remount::LastMounts;
 use crate::admin::verdict::cluster_view::ClusterView;
 use crate::admin::verdict::{Cause, Urgency};
 use crate::admin::{Advice, Code, Status, repairs};
+use crate::host::shell::quoted;
 
 /// Whether the node's host has a mount or a device of a volume, working or not.
 pub(super) fn has_mount(report: &Status) -> bool {
@@ -28,6 +29,20 @@ pub(super) fn lost(cluster: &ClusterView<'_>) -> Option<LastMounts> {
         None => cluster.is_away(&last.host),
     };
     (is_gone && !is_managed(cluster) && !cluster.reports().any(has_mount)).then_some(last)
+}
+
+/// Returns the step that mounts the volumes of fstab on `host`, after a clean unmount. Unlike a
+/// promotion by hand, it leaves a role that the next unmount gives up.
+pub(super) fn from_fstab(cluster: &ClusterView<'_>, host: &str) -> Option<Advice> {
+    let points = cluster.report(host)?.fact(&FSTAB)?;
+    let is_free = lost(cluster).is_none() && !cluster.reports().any(has_mount);
+    (is_free && !points.is_empty() && !is_managed(cluster)).then(|| {
+        let mounts = points
+            .iter()
+            .map(|point| format!("mount {}", quoted(point)));
+        let line = Vec::from_iter(mounts).join(" && ");
+        Advice::run(host, "mount the disk here, or on another host", line).doing(Action::Promote)
+    })
 }
 
 /// Returns the steps that mount volumes on `host`, and bring their users back.

@@ -366,6 +366,22 @@ fn a_host_without_alerts_is_named_once_whatever_its_role() {
 }
 
 #[test]
+fn a_primary_that_is_not_set_up_for_the_service_is_an_outage() {
+    let mut scene = equal("abw");
+    let facts = facts_of(&mut scene, "a");
+    edit(facts, CONFIG_FILE, |file| file.step = Step::Idle);
+    edit(facts, LOADED, |loaded| loaded.service = None);
+    scene.report("a").service = None;
+    scene.report("b").service.get_or_insert_default().phase = Some(Phase::Stopped);
+    let verdict = scene.verdict();
+    assert_eq!(verdict.health, Health::Down);
+    let head = "a serves the disk, but the service does not answer";
+    assert!(verdict.summary.starts_with(head), "{}", verdict.summary);
+    assert!(verdict.has_auto_failover);
+    assert_eq!(scene.commands()[0], "a# replctl demote");
+}
+
+#[test]
 fn an_unfinished_revert_has_one_command_and_shows_the_outage() {
     for (host, health) in [("a", Health::Down), ("b", Health::Degraded)] {
         let mut scene = equal("abw");

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::admin::advice::Action;
-use crate::admin::facts::topics::LAST_MOUNTS;
+use crate::admin::facts::topics::{FSTAB, LAST_MOUNTS};
 use crate::admin::file_system::FileSystem;
 use crate::admin::remount::{LastMounts, Remount};
 
@@ -180,6 +180,16 @@ fn a_mount_that_was_lost_with_its_host_returns_unless_the_operator_has_removed_i
         change(&mut scene);
         assert_eq!(scene.commands(), plan);
     }
+}
+
+#[test]
+fn after_a_clean_unmount_the_step_is_the_mount_of_fstab() {
+    let mut scene = Scene::new("abc");
+    demote(&mut scene);
+    assert_eq!(scene.commands(), ["a# replctl promote"]);
+    let facts = scene.report("a").facts.get_or_insert_default();
+    facts.set(&FSTAB, Ok(vec!["/srv/pbx".into(), "/srv/a b".into()]));
+    assert_eq!(scene.commands(), ["a# mount /srv/pbx && mount '/srv/a b'"]);
 }
 
 #[test]

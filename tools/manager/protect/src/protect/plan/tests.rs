@@ -238,6 +238,31 @@ fn other_edits_are_shown_and_stop_the_change_of_one_key() {
 }
 
 #[test]
+fn the_revert_of_a_mounted_disk_speaks_of_no_copy() {
+    let words = |has_only_mounts| {
+        let facts = last(|f| {
+            (f.survey.has_only_mounts, f.survey.left_behind) = (has_only_mounts, Some(Vec::new()))
+        });
+        let plan = plan(&facts, &REVERT).unwrap();
+        format!(
+            "{:?} {} {:?} {}",
+            plan.lines(),
+            plan.summary,
+            plan.risks,
+            plan.outcome
+        )
+    };
+    for word in ["copy", "directories", "as old", "no longer replicated"] {
+        assert_eq!(
+            [false, true].map(|is| words(is).contains(word)),
+            [true, false],
+            "{word}"
+        );
+    }
+    assert!(words(true).contains("Its files stay on the volumes"));
+}
+
+#[test]
 fn a_revert_names_the_files_that_stay_behind() {
     assert!(plan(&last(|_| ()), &REVERT).unwrap().warnings[0].contains("/srv/pbx/recordings"));
     assert!(

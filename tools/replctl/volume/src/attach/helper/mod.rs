@@ -150,7 +150,7 @@ fn take(line: &Line, config: &Config, node: &Node, cancel: Cancel<'_>) -> Result
         false => Ok(()),
     };
     let steps = || {
-        owner::refuse_follower(node, &status, &line.volume)?;
+        owner::refuse_follower(&node.name, &status.write_leases, &line.volume)?;
         if !is_primary {
             owner::refuse_other(config, node)?;
             go_on()?;
@@ -160,7 +160,8 @@ fn take(line: &Line, config: &Config, node: &Node, cancel: Cancel<'_>) -> Result
         let args = AttachArgs::plain(&line.volume, &device, STEP_SECONDS);
         // The other host's device may connect while `attach` waits for its lease.
         super::attach(&line.config, line.node.clone(), &args).or_else(|failure| {
-            owner::refuse_follower(node, &status_of(node)?, &line.volume).and(Err(failure))
+            let leases = status_of(node)?.write_leases;
+            owner::refuse_follower(&node.name, &leases, &line.volume).and(Err(failure))
         })?;
         go_on()?;
         provide_file_system(line, config, &device)?;

@@ -7,8 +7,9 @@ use std::time::Duration;
 use repl_base::Failure;
 use repl_base::nodes::queries::ask_all;
 use repl_base::system::processes;
-use repl_cluster::admin::{SilenceKind, Status};
+use repl_cluster::admin::{SilenceKind, WriteLeaseStatus};
 use repl_cluster::config::{Config, Node};
+use repl_cluster::manager::admin::service::Phase;
 
 /// How long a host may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -16,6 +17,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// What is known of the host that has a volume's write lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Owner {
+    RunsService,
     UsesVolume,
     HasLeftVolume,
     /// The host runs, but its `repld` does not tell.
@@ -39,7 +41,11 @@ pub(super) fn refuse_other(config: &Config, me: &Node) -> Result<(), Failure> {
             let facts = report.facts.as_ref();
             facts.and_then(|facts| facts.used_volumes().ok())
         });
+        let phase = reply.as_ref().ok().and_then(|report| report.phase());
         let (owner, volume) = match &used {
+            _ if phase.is_some_and(|phase| phase != Phase::Stopped) => {
+                (Owner::RunsService, &lease.volume)
+            }
             Ok(Some(volumes)) => match volumes.first() {
                 Some(volume) => (Owner::UsesVolume, volume),
                 None => (Owner::HasLeftVolume, &lease.volume),
@@ -57,12 +63,16 @@ pub(super) fn refuse_other(config: &Config, me: &Node) -> Result<(), Failure> {
 }
 
 /// Refuses if the device of another host has followed the Primary to this node.
-pub(super) fn refuse_follower(me: &Node, status: &Status, volume: &str) -> Result<(), Failure> {
-    let leases = status.write_leases.iter();
+pub(super) fn refuse_follower(
+    me: &str,
+    leases: &[WriteLeaseStatus],
+    volume: &str,
+) -> Result<(), Failure> {
     let mut owners = leases
+        .iter()
         .filter(|lease| lease.volume == volume && lease.connected == Some(true))
         .filter_map(|lease| lease.owner.as_ref());
-    match owners.find(|owner| **owner != me.name) {
+    match owners.find(|owner| *owner != me) {
         Some(host) => Err(failed!(
             "{host} has {volume} in use, and its device continues through this host: unmount it \
              there first"
@@ -80,6 +90,9 @@ fn is_run_by_systemd() -> bool {
 fn refusal(owner: Owner, host: &str, volume: &str, is_automatic: bool) -> Option<String> {
     let take = "To take the volume anyway, run replctl promote first";
     match owner {
+        Owner::RunsService => Some(format!(
+            "{host} runs the protected service on {volume}: see replctl status --all"
+        )),
         Owner::UsesVolume => Some(format!(
             "{host} has {volume} in use: unmount it there first"
         )),
@@ -98,8 +111,27 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_a_connected_device_of_another_host_on_this_volume_is_a_follower() {
+        let refusal = |owner: &str, volume: &str, is_connected: bool| {
+            let lease = serde_json::json!({
+                "volume": volume, "number": 1, "owner": owner, "connected": is_connected
+            });
+            refuse_follower("a", &[serde_json::from_value(lease).unwrap()], "data").err()
+        };
+        let why = refusal("b", "data", true).unwrap().to_string();
+        assert!(why.starts_with("b has data in use"), "{why}");
+        let others = [
+            ("a", "data", true),
+            ("b", "rec", true),
+            ("b", "data", false),
+        ];
+        assert!(others.iter().all(|&(o, v, is)| refusal(o, v, is).is_none()));
+    }
+
+    #[test]
     fn only_an_admin_takes_the_volume_of_a_host_that_is_away() {
         for (owner, by_admin, by_unit) in [
+            (Owner::RunsService, false, false),
             (Owner::UsesVolume, false, false),
             (Owner::Unknown, false, false),
             (Owner::Away, true, false),
