@@ -297,7 +297,7 @@ impl Config {
             file: file.to_owned(),
             source,
         };
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(8 << 10);
         File::open(file)
             .and_then(|f| f.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
             .map_err(read_error)?;

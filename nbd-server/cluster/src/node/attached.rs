@@ -241,7 +241,8 @@ impl Recorded {
         let texts = ["what", FORMER_FILE].map(|file| read_trimmed(&record.join(file)));
         let (volume, socket) = texts.iter().flatten().find_map(|t| t.split_once('\n'))?;
         let real = |path: &Path| fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-        if real(Path::new(socket)) != real(&node.nbd_socket()) {
+        let (socket, own) = (Path::new(socket), node.nbd_socket());
+        if socket != own && real(socket) != real(&own) {
             return None;
         }
         let path = device_of(record.file_name()?.to_str()?);

@@ -48,28 +48,23 @@ pub fn writable_loop(path: &Path) -> Option<WritableLoop> {
 }
 
 fn find(sys_block: &Path, path: &Path) -> Option<WritableLoop> {
+    let (real, own) = (path.canonicalize().ok()?, fs::metadata(path).ok()?);
+    let is_same = |backing: &Path| {
+        // Unrelated backing files are not examined: they may be on a file system that hangs.
+        let has_name = backing.file_name() == real.file_name();
+        (has_name || own.nlink() > 1 || backing.starts_with("/dev"))
+            && FileId::at(backing) == Some(FileId::of(&own))
+    };
     let is_on_path = |device: &fs::DirEntry| {
         let read = |name: &str| lossy::read(device.path().join(name)).ok();
-        let is_writable = || read("ro").is_some_and(|flag| flag.trim() == "0");
-        read("loop/backing_file").is_some_and(|backing| {
-            is_writable() && is_same(Path::new(backing.trim_end_matches('\n')), path)
-        })
+        read("loop/backing_file").is_some_and(|file| is_same(file.trim_end_matches('\n').as_ref()))
+            && read("ro").is_some_and(|flag| flag.trim() == "0")
     };
     let device = fs::read_dir(sys_block).ok()?.flatten().find(is_on_path)?;
     Some(WritableLoop {
         device: Path::new("/dev").join(device.file_name()),
         backing: path.to_owned(),
     })
-}
-
-fn is_same(backing: &Path, path: &Path) -> bool {
-    let (Ok(real), Ok(own)) = (path.canonicalize(), fs::metadata(path)) else {
-        return false;
-    };
-    // Unrelated backing files are not examined: they may be on a file system that hangs.
-    let is_candidate =
-        backing.file_name() == real.file_name() || own.nlink() > 1 || backing.starts_with("/dev");
-    is_candidate && FileId::at(backing) == Some(FileId::of(&own))
 }
 
 #[cfg(test)]

@@ -13,7 +13,8 @@ use std::time::{Duration, Instant};
 use crate::host::child;
 use crate::host::runner::Runner;
 
-const PERIOD: Duration = Duration::from_secs(15);
+/// With [`HARMLESS_TIME`], a freeze shows within a minute. Each probe costs the start of a process.
+const PERIOD: Duration = Duration::from_secs(24);
 /// A shorter freeze is that of a snapshot or a backup.
 const HARMLESS_TIME: Duration = Duration::from_secs(30);
 /// How long a look waits for a new probe, so that none is left over for a restart in place.
