@@ -640,7 +640,7 @@ fn a_primary_without_the_service_of_its_standby_is_not_ok() {
     facts.set(&SUPERVISOR, Ok(None));
     (scene.report("a").service, scene.config.service) = (None, None);
     scene.config.failover = None;
-    assert_eq!(scene.verdict().health, Health::Degraded);
+    assert_eq!(scene.verdict().health, Health::Down);
     assert_eq!(
         scene.commands(),
         ["a# replctl demote", "a# replctl protect --yes"]

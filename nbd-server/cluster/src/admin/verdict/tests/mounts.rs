@@ -186,10 +186,10 @@ fn a_mount_that_was_lost_with_its_host_returns_unless_the_operator_has_removed_i
 fn after_a_clean_unmount_the_step_is_the_mount_of_fstab() {
     let mut scene = Scene::new("abc");
     demote(&mut scene);
-    assert_eq!(scene.commands(), ["a# replctl promote"]);
-    let facts = scene.report("a").facts.get_or_insert_default();
+    assert_eq!(scene.commands(), ["c# replctl promote"]);
+    let facts = scene.report("c").facts.get_or_insert_default();
     facts.set(&FSTAB, Ok(vec!["/srv/pbx".into(), "/srv/a b".into()]));
-    assert_eq!(scene.commands(), ["a# mount /srv/pbx && mount '/srv/a b'"]);
+    assert_eq!(scene.commands(), ["c# mount /srv/pbx && mount '/srv/a b'"]);
 }
 
 #[test]
