@@ -114,7 +114,7 @@ the_plan_names_the_local_parts() {
     said 'jobs in "/var/spool/cron/crontabs/root" use'
     said 'fail2ban cannot start on this host'
     said 'rsync -acR /etc/mysql/mariadb.conf.d/90-site.cnf /var/spool/cron/crontabs/root 10.0.0.2:/'
-    run pbx-b "(replctl check || :) | grep 'rsync -acR .*/90-site.cnf.*other-settings'"
+    run pbx-b "(replctl check || :) | grep 'differ in .*/90-site.cnf.*has the right version.*other-settings'"
     # The machines have no ssh.
     on pbx-a "tar -cP $(sed -n 's/^ *rsync -acR \(.*\) 10.0.0.2:.$/\1/p' "$T/commands.log" | head -n 1)" | run pbx-b "tar -xP" || exit
     said "differ in /opt/music"

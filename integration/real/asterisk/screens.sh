@@ -34,8 +34,8 @@ lacks() { ! matches "$1" || die "'$1' is in: $(< "$screen")"; }
 fits() { [ "$(wc -l < "$screen")" -le "$1" ] || die "more than $1 lines: $(< "$screen")"; }
 # fault NUMBER HOST CAUSE STEP
 fault() {
-    await "fault-$1" "$2" status "^pbx is degraded: .*$3.* on $4" 3
-    matches "$3" 1 || die "the first line lacks the fault: $(< "$screen")"
+    await "fault-$1" "$2" status "^pbx is degraded: pbx-a serves.*$3.* on $4" 3
+    fits 24
     say "fault $1"
 }
 
@@ -101,7 +101,7 @@ find_roles
 
 run pbx-b "cp /etc/odbcinst.ini . && echo 'Port = 3307' >> /etc/odbcinst.ini"
 fault 3 pbx-a "differ in /etc/odbcinst.ini" "pbx-.: find out which host has the right version"
-matches "apart from this difference: pbx-a serves" || die "the outlook has no limit: $(< "$screen")"
+matches "apart from the difference below" 1 || die "the outlook has no limit: $(< "$screen")"
 run pbx-b "cp odbcinst.ini /etc/"
 find_roles
 
@@ -111,7 +111,7 @@ run pbx-a "replctl service start"
 find_roles
 
 power_off pbx-b
-fault 5 pbx-a "pbx-a serves; .*pbx-b is down" "pbx-b: switch the host on"
+fault 5 pbx-a "pbx-b is down" "pbx-b: switch the host on"
 power_on pbx-b
 find_roles
 

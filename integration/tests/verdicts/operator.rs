@@ -349,25 +349,33 @@ impl Operator<'_> {
         }
     }
 
-    /// Checks that a terminal shows each command on a line of its own. One that can lose data must
-    /// lack its answer.
+    /// Checks that the default screen fits a terminal, and has the commands that are next. With
+    /// `--verbose`, each command has a line of its own. One that can lose data must lack its answer.
     fn check_screen(&mut self, verdict: &Verdict) -> Outcome {
         let mut complaint = String::new();
+        let harmless = |cause: &&Cause| cause.advice.first().is_some_and(|step| !step.can_lose);
+        let next = verdict
+            .causes
+            .iter()
+            .find(|cause| !cause.advice.is_empty())
+            .filter(harmless);
+        let next = next
+            .iter()
+            .flat_map(|cause| &cause.advice)
+            .take_while(|step| !step.can_lose);
+        let expected = [
+            ("", Vec::from_iter(next)),
+            ("--verbose", Vec::from_iter(verdict.advice())),
+        ];
         // The screen is another query, which can catch a passing state.
         for _ in 0..3 {
-            let screen = verdict::screen(self.site.machine(verdict.seen_on));
-            let is_shown = |command: &str| screen.lines().any(|line| line.trim() == command);
-            let mut commands = verdict.advice().filter_map(|step| {
-                let line = step.command.as_deref()?;
-                Some(match step.can_lose {
-                    true => without_answers(line),
-                    false => line.to_owned(),
-                })
+            let lacking = expected.iter().find_map(|(options, steps)| {
+                let screen = verdict::screen(self.site.machine(verdict.seen_on), options);
+                screen_fault(&screen, options.is_empty(), steps)
+                    .map(|why| format!("{why}:\n{screen}"))
             });
-            match commands.find(|command| !is_shown(command)) {
-                Some(command) if self.still_stands(verdict)? => {
-                    complaint = format!("`{command}` has no line of its own in:\n{screen}");
-                }
+            match lacking {
+                Some(why) if self.still_stands(verdict)? => complaint = why,
                 _ => return Ok(()),
             }
         }
@@ -502,4 +510,22 @@ fn without_answers(line: &str) -> String {
         .split(" && ")
         .filter_map(|part| part.split(" | ").last());
     Vec::from_iter(commands).join(" && ").replace(" --yes", "")
+}
+
+/// Returns why a screen is too large, or lacks the command of a step.
+fn screen_fault(screen: &str, is_default: bool, steps: &[&Advice]) -> Option<String> {
+    let colours = |line: &str| line.matches("\x1b[0m").count() * "\x1b[31m\x1b[0m".len();
+    let height = |line: &str| (line.len() - colours(line)).div_ceil(100).max(1);
+    if is_default && screen.lines().map(height).sum::<usize>() > 24 {
+        return Some("the screen does not fit 24 lines of 100 columns".to_owned());
+    }
+    let mut commands = steps.iter().filter_map(|step| {
+        let line = step.command.as_deref()?;
+        Some(match step.can_lose {
+            true => without_answers(line),
+            false => line.to_owned(),
+        })
+    });
+    let lacking = commands.find(|command| screen.lines().all(|line| line.trim() != command))?;
+    Some(format!("`{lacking}` has no line of its own in"))
 }

@@ -141,9 +141,9 @@ pub(crate) fn await_health(site: &Site, health: Health) -> Outcome {
 }
 
 /// Returns what `replctl status --all` shows on a terminal, where it wraps long lines.
-pub(crate) fn screen(machine: &Machine) -> String {
+pub(crate) fn screen(machine: &Machine, options: &str) -> String {
     let terminal = nix::pty::openpty(None, None).expect("a terminal");
-    let mut command = machine.shell("replctl status --all 2>&1");
+    let mut command = machine.shell(&format!("replctl status --all {options} 2>&1"));
     let mut child = command.stdout(terminal.slave).spawn().expect("nsenter");
     drop(command);
     let mut bytes = Vec::new();

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use repl_cluster::admin::backup::{BackupStatus, Results, Storage};
-use repl_cluster::admin::{Finding, Role, Severity, Status, backups};
+use repl_cluster::admin::{Problem, Role, Severity, Status, backups};
 use repl_cluster::config::backup::Method;
 use repl_cluster::node::backups::{ResultFile, observe};
 
@@ -148,7 +148,7 @@ impl Backups {
 
     /// Returns the warning. Only the Primary judges the results, so the cluster sends one alert. A
     /// Primary without `[backup]` cannot do that, so the other nodes report it.
-    pub(super) fn finding(&self, status: &Status) -> Option<Finding> {
+    pub(super) fn finding(&self, status: &Status) -> Option<Problem> {
         let (backup, config) = (self.status()?, self.cx.config());
         if status.role != Role::Primary {
             let primary = status.primary.as_ref()?;
@@ -171,7 +171,7 @@ impl Backups {
     }
 
     /// Returns the warning about this host's repository. Only the Primary compares the hosts.
-    pub(super) fn storage_finding(&self, status: &Status) -> Option<Finding> {
+    pub(super) fn storage_finding(&self, status: &Status) -> Option<Problem> {
         let (own, config, me) = (self.status()?.storage?, self.cx.config(), &*status.node);
         let is_primary = status.role == Role::Primary;
         if let Some(why) = &own.failure {
@@ -219,7 +219,7 @@ mod tests {
     fn code(backups: &Backups) -> Option<Code> {
         let finding = backups.finding(&example())?;
         assert!(finding.spares_service);
-        finding.code()
+        Some(finding.code)
     }
 
     #[test]
@@ -262,7 +262,7 @@ mod tests {
         assert_eq!(backups.finding(&standby), None);
         backups.take_report("b".into(), None);
         let finding = backups.finding(&standby).unwrap();
-        assert_eq!(finding.code(), Some(Code::NoBackup));
+        assert_eq!(finding.code, Code::NoBackup);
         assert!(finding.spares_service);
         backups.take_report("b".into(), backups.status());
         assert_eq!(backups.finding(&standby), None);

@@ -355,13 +355,13 @@ mod tests {
 
     #[test]
     fn the_command_gets_the_codes_that_lower_the_health_and_only_a_former_health_that_differs() {
-        use repl_cluster::admin::{Code, Finding, Severity};
+        use repl_cluster::admin::{Code, Problem, Severity};
         let findings = [
             (Code::NotifyFailed, Severity::Notice),
             (Code::DiskHangs, Severity::Down),
             (Code::DiskFull, Severity::Degraded),
         ];
-        let findings = findings.map(|(code, severity)| Finding::new(code, severity, "x", ""));
+        let findings = findings.map(|(code, severity)| Problem::new(code, severity, "x"));
         let status = Status::merge(crate::fixtures::example(), findings.into());
         let message = Message::of_node(Some(Health::Down), &status);
         assert_eq!(message.sentence, "pbx on pbx-a is down: x; x");

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use data_path::channel::Snapshot;
 use repl_cluster::admin::{
-    Finding, LostBlocks, Status, VerifyCounts, VerifyFinding, VerifyResult, VerifyRun,
+    LostBlocks, Problem, Status, VerifyCounts, VerifyFinding, VerifyResult, VerifyRun,
     VerifyStatus, timestamp,
 };
 use repl_cluster::config::{Config, NodeRole};
@@ -391,7 +391,7 @@ impl Scrub {
     }
 
     /// Returns the findings about damaged and lost blocks.
-    pub(super) fn findings(&self, status: &Status, snapshot: &Snapshot) -> Vec<Finding> {
+    pub(super) fn findings(&self, status: &Status, snapshot: &Snapshot) -> Vec<Problem> {
         let mut dates = self.dates.borrow_mut();
         dates.damage(
             status,

@@ -309,10 +309,8 @@ impl Sockets {
             }
             errors.extend(self.restore_metrics().await.err());
             has_fault = !errors.is_empty();
-            let Node { resource, name, .. } = &run_dir.node;
-            let findings = errors
-                .iter()
-                .map(|error| faults::socket_lost(resource, name, error));
+            let name = &run_dir.node.name;
+            let findings = errors.iter().map(|error| faults::socket_lost(name, error));
             let unbound = self.listen_at_spares().into_iter();
             let unbound = unbound.map(|error| path_faults::not_listening(name, error));
             let findings = Vec::from_iter(findings.chain(unbound));

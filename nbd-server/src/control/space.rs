@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use repl_cluster::admin::catalogue::mounts;
 use repl_cluster::admin::file_system::FileSystem;
-use repl_cluster::admin::{Finding, Role, Severity, load};
+use repl_cluster::admin::{Problem, Role, Severity, load};
 use repl_cluster::host::clock::now_ms;
 use repl_cluster::host::threads::lock;
 use repl_cluster::node::attached::space::{Meter, Mounted};
@@ -44,7 +44,7 @@ impl Space {
         let latest = Arc::clone(&self.0);
         let (mut meter, mut warned, started_ms) = (Meter::default(), BTreeMap::new(), now_ms());
         let mut freezes = BTreeMap::new();
-        let mut look = move |subject: &Subject| -> io::Result<Vec<Finding>> {
+        let mut look = move |subject: &Subject| -> io::Result<Vec<Problem>> {
             let only_volume = subject.status.volumes.first().map_or("", |v| &v.name);
             let measured = meter.measure(&subject.node, only_volume)?;
             let mut findings = broken(subject, &measured, started_ms)?;
@@ -71,7 +71,7 @@ fn frozen(
     subject: &Subject,
     measured: &[(Mounted, FileSystem)],
     probes: &mut BTreeMap<PathBuf, freeze::Probe>,
-) -> io::Result<Vec<Finding>> {
+) -> io::Result<Vec<Problem>> {
     probes.retain(|path, _| measured.iter().any(|(mounted, _)| mounted.path == *path));
     let mut findings = Vec::new();
     for (mounted, used) in measured.iter().filter(|(mounted, _)| mounted.is_writable()) {
@@ -91,7 +91,7 @@ fn broken(
     }: &Subject,
     measured: &[(Mounted, FileSystem)],
     started_ms: u64,
-) -> io::Result<Vec<Finding>> {
+) -> io::Result<Vec<Problem>> {
     let mut findings = Vec::new();
     for (mounted, used) in measured {
         // A dead device stops its file system too, and has a finding of its own.
@@ -117,7 +117,7 @@ fn full(
     }: &Subject,
     measured: &[(Mounted, FileSystem)],
     warned: &mut BTreeMap<String, Severity>,
-) -> Vec<Finding> {
+) -> Vec<Problem> {
     let before = std::mem::take(warned);
     let warning = |(mounted, used): &(Mounted, FileSystem)| {
         let severity = severity(used.percent(), before.get(&used.mount_point).copied())?;

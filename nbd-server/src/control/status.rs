@@ -330,7 +330,7 @@ fn notice(cx: &Context, facts: &Facts, view: &view::View) -> String {
     let config = cx.config();
     let peers = config.peers_of(cx.me).into_iter();
     let of_links = peers.filter_map(|n| facts.links[n].notice.clone());
-    let all = Some(view.notice.to_string()).filter(|notice| !notice.is_empty());
+    let all = None::<String>.filter(|_| view.notice.is_empty());
     let expiry = facts
         .expiry
         .as_ref()

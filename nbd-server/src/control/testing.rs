@@ -96,10 +96,7 @@ impl Bench {
     /// Returns the codes of the current findings.
     pub(super) fn codes(&self) -> Vec<Code> {
         let findings = self.cx.findings.current(Instant::now());
-        findings
-            .iter()
-            .filter_map(|finding| finding.code())
-            .collect()
+        findings.iter().map(|finding| finding.code).collect()
     }
 
     /// Returns the keys of each change that the history has got so far.

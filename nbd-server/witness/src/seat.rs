@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use repl_cluster::admin::roster::ProcessTag;
-use repl_cluster::admin::{Finding, faults};
+use repl_cluster::admin::{Problem, faults};
 use replicator::types::NodeId;
 use replicator::view::{ConnectionState, Membership};
 
@@ -53,7 +53,7 @@ pub(super) async fn check_free(
 }
 
 /// The finding about a copy that keeps dialling.
-pub(super) fn finding(cluster: &Cluster) -> Option<Finding> {
+pub(super) fn finding(cluster: &Cluster) -> Option<Problem> {
     let (peer, at) = cluster.refused_copy.get()?;
     let host = cluster.name_of(peer)?;
     let witness = &cluster.enrolment.borrow().node;

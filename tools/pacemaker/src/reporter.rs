@@ -16,7 +16,6 @@ use repl_base::nodes::in_use::{self, Renamed};
 use repl_base::nodes::queries::{self, Reply};
 use repl_base::system::programs::{output, poll};
 use repl_base::system::tree::cannot;
-use repl_cluster::admin::Finding;
 use repl_cluster::admin::client::as_it_runs;
 use repl_cluster::admin::facts::pacemaker::{self as fact, NoView, TIME_LIMIT, View};
 use repl_cluster::config::{Config, Node, NodeRole};
@@ -140,7 +139,7 @@ impl Reporter {
             self.risks
                 .look(&graph, &me.name, is_active.then_some(audit));
         }
-        let risks = Some(self.risks.found().iter().map(Finding::from).collect());
+        let risks = Some(self.risks.found().to_vec());
         View { risks, ..view }
     }
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::manager::config::service::{ServiceConfig, VolumeMount};
 
 use crate::graph::Graph;
@@ -81,10 +81,10 @@ impl Risks {
             found.extend(leaks(graph, &service, &self.leaks));
         }
         for problem in &mut found {
-            problem.seen.insert_str(0, &format!("on {me}, "));
+            problem.text.insert_str(0, &format!("on {me}, "));
         }
         found.extend(audit.map_or_else(Vec::new, |_| ties::judge(graph)));
-        let steps = found.iter_mut().flat_map(|problem| &mut problem.remedies);
+        let steps = found.iter_mut().flat_map(|problem| &mut problem.advice);
         steps.for_each(|step| me.clone_into(&mut step.host));
         Ok(found)
     }

@@ -11,7 +11,7 @@ pub(crate) mod routes;
 mod tests;
 pub(crate) mod ties;
 
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::admin::{Advice, Code};
 use repl_cluster::host::shell::quoted;
 

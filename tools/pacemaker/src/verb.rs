@@ -239,7 +239,7 @@ fn first_configuration(layout: &Layout) -> Result<Element, Failure> {
     }
     let lack = pair::lack_of_power_fence(&layout.cluster, &layout.hosts);
     if let Some(lack) = lack.filter(|_| layout.is_pair) {
-        return refuse(format!("{}; see guides/pacemaker.md", lack.words()));
+        return refuse(format!("{}; see guides/pacemaker.md", lack));
     }
     let new = layout.configuration();
     layout.conflict(&new).map_or(Ok(()), refuse)?;

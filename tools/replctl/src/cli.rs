@@ -105,7 +105,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     }
     let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stdout());
     set_brief(is_caller_brief().unwrap_or(is_terminal && !cli.verbose));
-    let advice = managed::Advice::for_command(&cli.verb, &cli.config, cli.node.as_deref());
+    let advice = managed::Way::for_command(&cli.verb, &cli.config, cli.node.as_deref());
     match run(cli) {
         Ok(()) => {
             advice.warn();

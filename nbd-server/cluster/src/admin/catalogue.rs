@@ -20,7 +20,7 @@ mod tests;
 
 use replicator::status::ailment::Ailment;
 
-use super::{Connection, Diagnosis, DiskState, Finding, Status, Suspended};
+use super::{Connection, Diagnosis, DiskState, Status, Suspended};
 use crate::config::Config;
 
 /// Defines [`Code`] from pairs of a variant and its name.
@@ -120,6 +120,7 @@ codes! {
     BackupDamaged "backup-damaged",
     BackupStorage "backup-storage",
     BackupOverdue "backup-overdue",
+    Restore "restore",
     NoUndo "no-undo",
     NoBackup "no-backup",
     Stopping "stopping",
@@ -218,7 +219,8 @@ impl Status {
         for code in self
             .findings
             .iter()
-            .filter_map(Finding::code)
+            .filter(|finding| finding.later_code.is_none())
+            .map(|finding| finding.code)
             .chain(unlisted)
         {
             if !codes.contains(&code) {

@@ -15,7 +15,7 @@ pub use super::client_error::ClientError;
 use super::protocol::{Request, Response};
 use super::repeats::Codec;
 use super::votes::{DECISION_TIMEOUT, Decision};
-use super::{AdminError, Finding, LineBuffer, LineError, Silence, Status, lookup, remote, to_line};
+use super::{AdminError, LineBuffer, LineError, Problem, Silence, Status, lookup, remote, to_line};
 use crate::config::{Config, Node};
 use crate::host::lock::{self, User};
 use crate::host::unix;
@@ -240,7 +240,7 @@ impl Client {
         }
         let mut response = self.codec.read_answer(&line?)?;
         if let Response::Status(report) = &mut response {
-            report.findings = report.findings.iter().map(Finding::bounded).collect();
+            report.findings = report.findings.iter().map(Problem::bounded).collect();
             if let Some(expected) = &self.expected {
                 expected.check(report)?;
             }
@@ -496,7 +496,7 @@ fn report_on(mut client: Client) -> Result<Status, ClientError> {
 pub fn set_findings(
     node: &Node,
     source: &str,
-    findings: &[Finding],
+    findings: &[Problem],
     lifetime: Option<Duration>,
 ) -> Result<bool, ClientError> {
     let request = Request::SetFindings {

@@ -53,6 +53,19 @@ pub struct Diagnosis {
     /// Who has answered instead of a peer, if this node's config has a wrong address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wrong_address: Option<String>,
+    /// Whether no node is Primary, although this one could be promoted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_primary: bool,
+    /// `None` if nothing was merged into the texts of the status.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) own: Option<OwnTexts>,
+}
+
+/// `health_reason` and `notice` without the findings.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct OwnTexts {
+    pub(super) reason: String,
+    pub(super) notice: String,
 }
 
 impl Diagnosis {
@@ -70,19 +83,13 @@ impl Diagnosis {
             voters: names(|share| share.is_voter),
             members: names(|share| share.is_member),
             recreated: names(|share| share.has_other_disks),
-            addresses: Vec::new(),
-            peer_addresses: BTreeMap::new(),
             ailment: core.ailment.map(|ailment| ailment.to_string()),
             outsiders: core.outsiders.iter().filter_map(named).collect(),
             can_succeed_alone: core.can_succeed_alone,
             can_return: core.can_return,
             last_host: Some(LastHost::new(core.last_host)),
-            partner_connections: None,
-            can_push: false,
-            can_omit_repeats: false,
             has_actions: true,
-            witness_cluster: None,
-            wrong_address: None,
+            ..Self::default()
         }
     }
 

@@ -1,17 +1,14 @@
-//! Findings: faults that a part of the product reports about a node, in addition to the state of
-//! the replication.
+//! The JSON of a [`Problem`], and the merge of a node's problems into its status.
 //!
-//! `repld` merges its findings into `health`, `health_reason` and `notice`, so a program that reads
-//! only those shows them too. A [`Status`] also carries them as a list.
-
-use std::fmt;
+//! `repld` merges them into `health`, `health_reason` and `notice`, so a program that reads only
+//! those shows them too. A [`Status`] also has them as the list `findings`.
 
 use serde::{Deserialize, Serialize};
 
-use super::line::bounded_line;
+use super::diagnosis::OwnTexts;
+use super::line::TEXT_BYTES_MAX;
 use super::remount::Remount;
-use super::verdict::texts::Notice;
-use super::{Advice, Code, Health, Status};
+use super::{Advice, Code, Health, Problem, Severity, Status};
 use crate::manager::admin::offer::Drills;
 use crate::manager::admin::placement::{Reach, Route};
 use crate::manager::admin::service::{Phase, ServiceView};
@@ -22,134 +19,90 @@ const FINDINGS_MAX: usize = 12;
 const CODE_BYTES_MAX: usize = 32;
 /// The most JSON that the advice of all findings of a report takes, in bytes.
 const ADVICE_BYTES_MAX: usize = 8 << 10;
+/// The remedy if no step fits, or if each can lose data.
+const SEE_STATUS: &str = "see replctl status --all --verbose";
+/// The notice of a node that could be promoted. 0.7.0 searches for these words.
+pub(super) const NO_PRIMARY: &str =
+    "nobody serves: no node is Primary; run replctl promote on the node that is to serve";
 
-/// How a finding affects the node's `health`. No severity stops, moves or blocks a service.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Severity {
-    /// The health is unchanged, and the finding appears in `notice`.
-    Notice,
-    /// The node is `down`. On the Primary, `status --all` then says that nobody serves.
-    Down,
-    /// The node is `degraded` at best. A severity from a later version is read as this one.
-    #[serde(other)]
-    Degraded,
+/// A problem as `docs/reference/contract.md` describes it.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Finding {
+    code: String,
+    severity: Severity,
+    node: Option<String>,
+    text: String,
+    remedy: String,
+    advice: Vec<Advice>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    spares_service: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remount: Option<Box<Remount>>,
+    /// The audit of 0.7.0 sends the remedy's command apart.
+    #[serde(skip_serializing)]
+    command: Option<String>,
 }
 
-impl Severity {
-    /// The best health of a node that has such a finding.
-    #[must_use]
-    pub const fn health(self) -> Health {
-        match self {
-            Self::Notice => Health::Ok,
-            Self::Degraded => Health::Degraded,
-            Self::Down => Health::Down,
-        }
-    }
-
-    /// The word in JSON and in metrics.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Notice => "notice",
-            Self::Degraded | Self::Down => self.health().as_str(),
-        }
-    }
-}
-
-/// One fault of a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Finding {
-    /// The name of a [`Code`]. It is a string because a later version may send other names.
-    pub code: String,
-    /// How it affects the health.
-    pub severity: Severity,
-    /// The cause and the host. It contains no running counter, because each change is an event.
-    pub text: String,
-    /// What to type, and on which host.
-    pub remedy: String,
-    /// The remedy as steps. Empty from a version that has only the text.
-    #[serde(default)]
-    pub advice: Vec<Advice>,
-    /// Whether the node can take over the service, or vote, despite this fault. Without the mark
-    /// the verdict does not count on the node.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub spares_service: bool,
-    /// For a dead mount, the parts from which the verdict makes its own steps.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) remount: Option<Box<Remount>>,
-}
-
-impl Finding {
-    /// A finding. Each text becomes one line, and is cut if it is too long.
-    #[must_use]
-    pub fn new(
-        code: Code,
-        severity: Severity,
-        text: impl AsRef<str>,
-        remedy: impl AsRef<str>,
-    ) -> Self {
+impl From<Problem> for Finding {
+    fn from(mut problem: Problem) -> Self {
+        let remedy = short_remedy(&problem);
+        // The remedy has the steps for a host that the problem does not name.
+        problem.advice.retain(|step| !step.host.is_empty());
         Self {
-            code: code.name().to_owned(),
-            severity,
-            text: bounded_line(text.as_ref()),
-            remedy: bounded_line(remedy.as_ref()),
-            advice: Vec::new(),
-            spares_service: false,
-            remount: None,
+            code: problem.code_name().to_owned(),
+            severity: problem.severity,
+            node: problem.node,
+            text: problem.text,
+            remedy,
+            advice: problem.advice,
+            spares_service: problem.spares_service,
+            remount: problem.remount,
+            command: None,
         }
     }
+}
 
-    /// Adds steps, in the order in which to run them. Screens show them in place of `remedy`, which
-    /// remains for logs and for scripts.
-    #[must_use]
-    pub fn with_advice(mut self, advice: impl IntoIterator<Item = Advice>) -> Self {
-        self.advice.extend(advice);
-        self
-    }
-
-    /// Adds the remedy as a step on `host` that no command does.
-    pub(crate) fn by_hand(self, host: &str) -> Self {
-        let step = Advice::manual(host, &self.remedy);
-        self.with_advice([step])
-    }
-
-    /// Marks a fault despite which the node can take over the service, or vote.
-    pub fn sparing(mut self) -> Self {
-        self.spares_service = true;
-        self
-    }
-
-    /// Applies the limits of [`Finding::new`] to a finding that came over a socket.
-    pub fn bounded(&self) -> Self {
+impl From<Finding> for Problem {
+    fn from(finding: Finding) -> Self {
+        let known = Code::named(&finding.code);
         let allowed = |c: &char| c.is_ascii_alphanumeric() || *c == '-';
-        let code = self.code.chars().filter(allowed).take(CODE_BYTES_MAX);
-        Self {
-            code: code.collect(),
-            severity: self.severity,
-            text: bounded_line(&self.text),
-            remedy: bounded_line(&self.remedy),
-            advice: self.advice.iter().map(Advice::bounded).collect(),
-            spares_service: self.spares_service,
-            // Its lines get their limits when they become steps.
-            remount: self.remount.clone(),
+        let name = finding.code.chars().filter(allowed).take(CODE_BYTES_MAX);
+        let problem = Self {
+            later_code: known.is_none().then(|| name.collect()),
+            node: finding.node,
+            spares_service: finding.spares_service,
+            remount: finding.remount,
+            ..Self::new(
+                known.unwrap_or(Code::NodeFault),
+                finding.severity,
+                finding.text,
+            )
+        };
+        match finding.command {
+            Some(command) => problem.run(&finding.remedy, command),
+            None if finding.advice.is_empty() => problem.fix(finding.remedy),
+            None => problem.with(finding.advice),
         }
-    }
-
-    /// Returns the code, or `None` if it comes from a later version.
-    #[must_use]
-    pub fn code(&self) -> Option<Code> {
-        Code::named(&self.code)
     }
 }
 
-impl fmt::Display for Finding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.remedy.as_str() {
-            "" => f.write_str(&self.text),
-            remedy => write!(f, "{}; {remedy}", self.text),
-        }
+/// Returns as many whole steps as fit into a text, because a part of a command may do harm.
+fn short_remedy(problem: &Problem) -> String {
+    let mut bytes = 0;
+    let fitting = problem.clauses().take_while(|clause| {
+        bytes += clause.len() + 2;
+        bytes <= TEXT_BYTES_MAX + 2
+    });
+    match join(fitting) {
+        none if none.is_empty() && !problem.advice.is_empty() => SEE_STATUS.to_owned(),
+        remedy => remedy,
     }
+}
+
+/// Returns a finding's part of `health_reason` or `notice`. 0.7.0 cuts it out again.
+fn sentence(problem: &Problem) -> String {
+    join([problem.text.clone(), short_remedy(problem)].into_iter())
 }
 
 /// A node that counts towards the majority, but is missing from the reporting node's config.
@@ -166,22 +119,26 @@ pub struct UnlistedNode {
 impl Status {
     /// Merges findings into a status that does not include them yet.
     #[must_use]
-    pub fn merge(mut status: Status, mut findings: Vec<Finding>) -> Self {
+    pub fn merge(mut status: Status, findings: Vec<Problem>) -> Self {
+        let mut findings = Vec::from_iter(findings.iter().map(Problem::bounded));
         findings.sort_by_key(|finding| std::cmp::Reverse(rank(finding.severity.health())));
         findings.truncate(FINDINGS_MAX);
         limit_advice(&mut findings);
-        let mut reasons = Vec::new();
-        let own = std::mem::take(&mut status.notice);
-        // A move from DRBD has its own steps, because DRBD may serve on another host.
-        let is_moving = findings.iter().any(|f| f.code() == Some(Code::DrbdMove));
-        let mut notices = match is_moving {
-            true => Vec::from_iter(Notice::others_in(&own).map(str::to_owned)),
-            false => vec![own],
-        };
+        let (mut reasons, mut notices) = (Vec::new(), Vec::new());
+        if let Some(diagnosis) = &mut status.diagnosis {
+            // A move from DRBD has its own steps, because DRBD may serve on another host.
+            diagnosis.lacks_primary &= !findings.iter().any(|f| f.is(Code::DrbdMove));
+            notices.extend(diagnosis.lacks_primary.then(|| NO_PRIMARY.to_owned()));
+            if diagnosis.lacks_primary || !findings.is_empty() {
+                let (reason, notice) = (status.health_reason.clone(), status.notice.clone());
+                diagnosis.own.get_or_insert(OwnTexts { reason, notice });
+            }
+        }
+        notices.push(std::mem::take(&mut status.notice));
         for finding in &findings {
             match finding.severity.health() {
-                Health::Ok => notices.push(finding.to_string()),
-                health => reasons.push((health, finding.to_string())),
+                Health::Ok => notices.push(sentence(finding)),
+                health => reasons.push((health, sentence(finding))),
             }
         }
         reasons.push((status.health, std::mem::take(&mut status.health_reason)));
@@ -191,17 +148,45 @@ impl Status {
         status.notice = join(notices.into_iter());
         Self { findings, ..status }
     }
+
+    /// Returns the texts from before the merge. 0.7.0 sends only the merged ones.
+    pub(super) fn own_texts(&self) -> (&str, &str) {
+        let diagnosis = self.diagnosis.as_ref();
+        let has_ailment = diagnosis.is_some_and(|it| it.ailment().is_some());
+        match diagnosis.and_then(|it| it.own.as_ref()) {
+            Some(own) => (&own.reason, &own.notice),
+            None if self.findings.is_empty() && self.primary.is_some() => {
+                (&self.health_reason, &self.notice)
+            }
+            None if self.findings.is_empty() || has_ailment => (&self.health_reason, ""),
+            None => ("", ""),
+        }
+    }
+
+    /// The health reason without the findings: the part that describes the replication.
+    #[must_use]
+    pub fn state_reason(&self) -> String {
+        self.own_texts().0.to_owned()
+    }
+
+    /// [`Status::state_reason`] without the remedy, which follows a semicolon.
+    pub(super) fn state_headline(&self) -> String {
+        self.own_texts().0.split("; ").take(1).collect()
+    }
 }
 
-/// Removes the advice that does not fit into a report. Such a finding still has its `remedy`.
-fn limit_advice(findings: &mut [Finding]) {
+/// Shortens the advice that does not fit into a report.
+fn limit_advice(findings: &mut [Problem]) {
     let mut left_bytes = ADVICE_BYTES_MAX;
-    for finding in findings.iter_mut().filter(|f| !f.advice.is_empty()) {
+    for finding in findings {
         let json = serde_json::to_vec(&(&finding.advice, &finding.remount));
         let bytes = json.map_or(usize::MAX, |json| json.len());
         match left_bytes.checked_sub(bytes) {
             Some(left) => left_bytes = left,
-            None => (finding.advice, finding.remount) = (Vec::new(), None),
+            None => {
+                let remedy = Advice::manual("", short_remedy(finding));
+                (finding.advice, finding.remount) = (vec![remedy], None);
+            }
         }
     }
 }
@@ -282,32 +267,64 @@ impl From<&ServiceView> for ServiceState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::line::TEXT_BYTES_MAX;
+    use crate::admin::line::bounded_line;
     use crate::admin::protocol;
     use crate::admin::to_line;
-    use crate::fixtures::example;
 
-    fn finding(severity: Severity, text: &str) -> Finding {
-        Finding::new(Code::DiskFull, severity, text, "type this").with_advice([Advice::run(
-            "a",
-            "free space",
-            "type this",
-        )])
+    fn example() -> Status {
+        let diagnosis = Some(Default::default());
+        Status {
+            diagnosis,
+            ..crate::fixtures::example()
+        }
+    }
+
+    fn finding(severity: Severity, text: &str) -> Problem {
+        Problem::new(Code::DiskFull, severity, text)
+            .on("a")
+            .fix("type this")
+    }
+
+    fn sent(problem: &Problem) -> serde_json::Value {
+        serde_json::to_value(problem).unwrap()
     }
 
     #[test]
     fn a_move_from_drbd_replaces_the_advice_to_promote() {
         let mut status = example();
-        status.notice = "nobody serves: no node is Primary; run replctl promote on the node that \
-                         is to serve; expires"
-            .into();
-        let worn = finding(Severity::Degraded, "worn");
-        assert_eq!(
-            Status::merge(status.clone(), vec![worn]).notice,
-            status.notice
-        );
-        let moving = Finding::new(Code::DrbdMove, Severity::Degraded, "switched", "look first");
+        status.notice = "expires".into();
+        status.diagnosis.as_mut().unwrap().lacks_primary = true;
+        let worn = Status::merge(status.clone(), vec![finding(Severity::Degraded, "worn")]);
+        assert_eq!(worn.notice, format!("{NO_PRIMARY}; expires"));
+        let moving = Problem::warning(Code::DrbdMove, "switched");
         assert_eq!(Status::merge(status, vec![moving]).notice, "expires");
+    }
+
+    #[test]
+    fn the_remedy_has_only_whole_steps_that_lose_nothing() {
+        let wipe = Advice::run("b", "wipe it", "echo b | wipe").losing("all");
+        let problem = Problem::warning(Code::DiskFull, "full").with([wipe]);
+        assert_eq!(sent(&problem)["remedy"], SEE_STATUS);
+        let long = Advice::run("b", "copy", "x".repeat(TEXT_BYTES_MAX));
+        let problem = problem.with([Advice::run("b", "look", "df"), long]);
+        assert_eq!(sent(&problem)["remedy"], "on b, look: run df");
+    }
+
+    #[test]
+    fn the_forms_of_other_versions_keep_their_code_and_their_steps() {
+        let read = |json| serde_json::from_str::<Problem>(json).unwrap();
+        let later =
+            read(r#"{"code": "a-1\" ", "severity": "grave", "text": "t", "remedy": "act"}"#);
+        assert_eq!(
+            (later.code, later.severity),
+            (Code::NodeFault, Severity::Degraded)
+        );
+        assert_eq!(
+            [&sent(&later)["code"], &sent(&later)["remedy"]],
+            ["a-1", "act"]
+        );
+        let audit = read(r#"{"text": "a stray", "remedy": "stop it", "command": "kill 7"}"#);
+        assert_eq!(audit.to_string(), "a stray; stop it: run kill 7");
     }
 
     #[test]
@@ -329,29 +346,11 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_severity_counts_as_degraded() {
-        let later: Severity = serde_json::from_str("\"grave\"").unwrap();
-        assert_eq!(later, Severity::Degraded);
-    }
-
-    #[test]
     fn any_number_of_long_findings_fits_into_a_line() {
         let long = "\"".repeat(100_000);
-        let received = Finding {
-            code: "x".repeat(100_000),
-            severity: Severity::Down,
-            text: long.clone(),
-            remedy: long.clone(),
-            advice: vec![Advice::manual("a", &long).losing(&long)],
-            spares_service: false,
-            remount: None,
-        };
-        let own = Finding::new(Code::DiskFull, Severity::Down, &long, &long);
-        let findings = [received.bounded(), own]
-            .into_iter()
-            .cycle()
-            .take(100)
-            .collect();
+        let own = Problem::failure(Code::DiskFull, &long).on(&long).fix(&long);
+        let risky = own.clone().with([Advice::manual("a", &long).losing(&long)]);
+        let findings = [risky, own].into_iter().cycle().take(100).collect();
         let report = Status::merge(example(), findings);
         assert!(to_line(&protocol::Response::Status(report.into())).is_some());
     }
@@ -385,31 +384,22 @@ mod tests {
 
     #[test]
     fn every_part_of_a_received_finding_is_one_printable_line() {
-        let with = |code: &str, text: &str, command: Option<&str>| {
+        let with = |text: &str, command: Option<&str>| {
             let mut step = Advice::manual("", "");
             (step.host, step.text, step.loses) = (text.into(), text.into(), Some(text.into()));
             step.command = command.map(str::to_owned);
-            Finding {
-                code: code.into(),
-                text: text.into(),
-                remedy: text.into(),
-                advice: vec![step],
-                ..finding(Severity::Down, "")
-            }
+            Problem::failure(Code::DiskFull, text).on(text).with([step])
         };
-        assert_eq!(
-            with("a-1\" ", "a\nb", Some("a\nb")).bounded(),
-            with("a-1", "a b", None)
-        );
+        assert_eq!(with("a\nb", Some("a\nb")).bounded(), with("a b", None));
     }
 
     #[test]
     fn all_findings_share_the_room_for_advice_and_a_short_one_still_fits_after_a_long_one() {
         let mut findings = [9, 9, 1].map(|steps| {
             let step = Advice::manual("a", "x".repeat(500));
-            finding(Severity::Down, "").with_advice(vec![step; steps])
+            finding(Severity::Down, "").with(vec![step; steps])
         });
         limit_advice(&mut findings);
-        assert_eq!(findings.map(|finding| finding.advice.len()), [10, 0, 2]);
+        assert_eq!(findings.map(|finding| finding.advice.len()), [10, 1, 2]);
     }
 }

@@ -60,9 +60,10 @@ pub use catalogue::{backups, faults, load};
 pub use data_path::channel::{AdminError, ExitCode, UnknownExitCode};
 pub use diagnosis::Diagnosis;
 pub use event::{Event, EventKind, EventObject, changes, timestamp};
-pub use finding::{Finding, Severity, UnlistedNode};
+pub use finding::UnlistedNode;
 pub use line::bounded_line;
 pub use line::{LineBuffer, LineError};
+pub use problem::{Problem, Severity, warnings};
 pub use replicator::status::{
     ConnectionState as Connection, DiskState, FindingKind, Health, Membership,
     ReplicationState as Replication, Role, Suspended,
@@ -72,8 +73,8 @@ pub use status::{
     IntegrityStatus, JournalStatus, Limits, MemoryStatus, PeerStatus, RestartStatus, SeqStatus,
     Status, VolumeStatus, WriteLeaseStatus, WriterStatus,
 };
+pub use verdict::Judgement;
 pub use verdict::Stopping;
-pub use verdict::{Cause, Judgement};
 pub use verify::{LostBlocks, VerifyCounts, VerifyFinding, VerifyResult, VerifyRun, VerifyStatus};
 
 use serde::Serialize;

@@ -1,53 +1,122 @@
-//! A problem: what a rule has concluded from facts, with the steps that end it.
+//! A problem: what an observer or a rule has concluded from facts, with the steps that end it.
 //!
-//! Rules return problems, and every screen, alert and refusal reads them. [`Finding`] is the released
-//! form in which one travels between hosts.
+//! Every screen, alert, refusal and plan reads this type. [`super::finding`] has its JSON.
 
 use std::fmt;
 
-use super::{Advice, Code, Finding, Severity};
+use serde::{Deserialize, Serialize};
+
+use super::finding::Finding;
+use super::line::bounded_line;
+use super::remount::Remount;
+use super::verdict::Urgency;
+use super::verdict::harm::Harm;
+use super::{Advice, Code, Health};
+
+/// How a problem affects the node's `health`. No severity stops, moves or blocks a service.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// The health is unchanged, and the problem appears in `notice`.
+    Notice,
+    /// The node is `down`. On the Primary, `status --all` then says that nobody serves.
+    Down,
+    /// The node is `degraded` at best. A severity from a later version is read as this one.
+    #[default]
+    #[serde(other)]
+    Degraded,
+}
+
+impl Severity {
+    /// The best health of a node that has such a problem.
+    #[must_use]
+    pub const fn health(self) -> Health {
+        match self {
+            Self::Notice => Health::Ok,
+            Self::Degraded => Health::Degraded,
+            Self::Down => Health::Down,
+        }
+    }
+
+    /// The word in JSON and in metrics.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Notice => "notice",
+            Self::Degraded | Self::Down => self.health().as_str(),
+        }
+    }
+}
 
 /// Something that is wrong, or that could not be looked at.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Finding", into = "Finding")]
 pub struct Problem {
     /// The entry in the catalogue.
     pub code: Code,
     /// The effect on the health. `check` fails at [`Severity::Down`], and otherwise warns.
     pub severity: Severity,
     /// The node that has the problem. `None` for the whole cluster, or the host that has looked.
-    pub host: Option<String>,
-    /// What was seen, as a clause without a remedy. No decision may read it.
-    pub seen: String,
-    /// The steps that end the problem, in their order.
-    pub remedies: Vec<Advice>,
-    /// The punctuation between `seen` and the remedies, where a screen makes one sentence of them.
-    pub joint: &'static str,
+    pub node: Option<String>,
+    /// What was seen, as a clause. It has no running counter, because each change is an event.
+    pub text: String,
+    /// The steps, in order. Empty if the repair of another problem has to come first.
+    pub advice: Vec<Advice>,
+    /// Whether the node can take over the service, or vote, despite this problem.
+    pub spares_service: bool,
+    /// The name of a code that only a later version has. `code` is then [`Code::NodeFault`].
+    pub(crate) later_code: Option<Box<str>>,
+    /// For a dead mount, the parts from which the verdict makes its own steps.
+    pub(crate) remount: Option<Box<Remount>>,
+    /// The place in the verdict.
+    pub(crate) urgency: Urgency,
+    /// The verdict's rating.
+    pub(crate) harm: Harm,
+    /// The node whose query has failed with an error that the text quotes.
+    pub quoted_silence: Option<Box<str>>,
+    /// The config keys whose difference this problem explains.
+    pub(crate) keys: &'static [&'static str],
 }
 
 impl Problem {
-    /// A problem that has no host and no remedy yet.
+    /// A problem that has no node and no step yet.
     #[must_use]
-    pub fn new(code: Code, severity: Severity, seen: impl Into<String>) -> Self {
+    pub fn new(code: Code, severity: Severity, text: impl Into<String>) -> Self {
         Self {
             code,
             severity,
-            host: None,
-            seen: seen.into(),
-            remedies: Vec::new(),
-            joint: ": ",
+            node: None,
+            text: text.into(),
+            advice: Vec::new(),
+            spares_service: false,
+            later_code: None,
+            remount: None,
+            urgency: match severity {
+                Severity::Notice => Urgency::Notice,
+                _ => Urgency::Fault,
+            },
+            harm: Harm::HostFault,
+            quoted_silence: None,
+            keys: &[],
         }
+    }
+
+    /// A problem that does not lower the health.
+    #[must_use]
+    pub fn notice(code: Code, text: impl Into<String>) -> Self {
+        Self::new(code, Severity::Notice, text)
     }
 
     /// A problem beside which the node can run.
     #[must_use]
-    pub fn warning(code: Code, seen: impl Into<String>) -> Self {
-        Self::new(code, Severity::Degraded, seen)
+    pub fn warning(code: Code, text: impl Into<String>) -> Self {
+        Self::new(code, Severity::Degraded, text)
     }
 
     /// A problem with which the node cannot work.
     #[must_use]
-    pub fn failure(code: Code, seen: impl Into<String>) -> Self {
-        Self::new(code, Severity::Down, seen)
+    pub fn failure(code: Code, text: impl Into<String>) -> Self {
+        Self::new(code, Severity::Down, text)
     }
 
     /// The warning of an observer that could not look at `subject`.
@@ -56,93 +125,113 @@ impl Problem {
         Self::warning(Code::Unreadable, format!("cannot check {subject}: {why}"))
     }
 
-    /// Converts a finding, with its remedy in the words of the node that has sent it.
-    #[must_use]
-    pub fn of(finding: &Finding, severity: Severity) -> Self {
-        let code = finding.code().unwrap_or(Code::NodeFault);
-        match (Self::new(code, severity, &finding.text), &finding.remedy) {
-            (problem, remedy) if remedy.is_empty() => problem,
-            (problem, remedy) => problem.fix_after("; ", remedy),
-        }
-    }
-
     /// Whether `check` fails because of this problem.
     #[must_use]
     pub fn is_failure(&self) -> bool {
         self.severity == Severity::Down
     }
 
-    /// Names the node that has the problem.
+    /// Whether the problem has this code.
     #[must_use]
-    pub fn on(mut self, host: &str) -> Self {
-        self.host = Some(host.to_owned());
+    pub fn is(&self, code: Code) -> bool {
+        self.code == code
+    }
+
+    /// Returns the code as its sender has named it.
+    #[must_use]
+    pub fn code_name(&self) -> &str {
+        self.later_code.as_deref().unwrap_or(self.code.name())
+    }
+
+    /// Names the node that has the problem. It becomes the host of each step that has none.
+    #[must_use]
+    pub fn on(mut self, node: &str) -> Self {
+        for step in self.advice.iter_mut().filter(|step| step.host.is_empty()) {
+            node.clone_into(&mut step.host);
+        }
+        self.node = Some(node.to_owned());
         self
     }
 
-    /// Adds steps.
+    /// Adds steps, in the order in which to run them.
     #[must_use]
-    pub fn with(mut self, remedies: impl IntoIterator<Item = Advice>) -> Self {
-        self.remedies.extend(remedies);
+    pub fn with(mut self, advice: impl IntoIterator<Item = Advice>) -> Self {
+        self.advice.extend(advice);
         self
     }
 
     /// Adds a shell line for the problem's own host.
     #[must_use]
     pub fn run(self, text: &str, command: impl Into<String>) -> Self {
-        let step = Advice::run(self.host.as_deref().unwrap_or_default(), text, command);
+        let step = Advice::run(self.node.as_deref().unwrap_or_default(), text, command);
         self.with([step])
     }
 
-    /// Adds a step for the problem's own host that no single command does.
+    /// Adds a step for the problem's own host that no single command does, unless `text` is empty.
     #[must_use]
     pub fn fix(self, text: impl AsRef<str>) -> Self {
-        let step = Advice::manual(self.host.as_deref().unwrap_or_default(), text);
-        self.with([step])
+        let step = Advice::manual(self.node.as_deref().unwrap_or_default(), text);
+        self.with((!step.text.is_empty()).then_some(step))
     }
 
-    /// Like [`Problem::fix`], for a sentence in which no colon fits before the remedy.
+    /// Marks a problem despite which the node can take over the service, or vote.
     #[must_use]
-    pub fn fix_after(self, joint: &'static str, text: impl AsRef<str>) -> Self {
-        Self { joint, ..self }.fix(text)
+    pub fn sparing(mut self) -> Self {
+        self.spares_service = true;
+        self
     }
 
-    /// Returns the shell lines of the remedies.
+    /// Makes each text one line, and cuts it if it is too long for a report.
+    #[must_use]
+    pub fn bounded(&self) -> Self {
+        Self {
+            node: self.node.as_deref().map(bounded_line),
+            text: bounded_line(&self.text),
+            advice: self.advice.iter().map(Advice::bounded).collect(),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the shell lines of the steps.
     pub fn commands(&self) -> impl Iterator<Item = &str> {
-        (self.remedies.iter()).filter_map(|step| step.command.as_deref())
+        (self.advice.iter()).filter_map(|step| step.command.as_deref())
     }
 
-    /// Returns the sentence without the [commands](Problem::commands).
+    /// Returns a clause for each step that loses nothing. Only a screen shows the other steps.
+    pub(super) fn clauses(&self) -> impl Iterator<Item = String> {
+        let harmless = self.advice.iter().filter(|step| step.loses.is_none());
+        harmless.map(|step| {
+            let is_here = step.host.is_empty() || Some(&step.host) == self.node.as_ref();
+            let host = (!is_here).then(|| format!("on {}, ", step.host));
+            let command = step.command.as_ref().map(|line| format!(": run {line}"));
+            String::from_iter(
+                [host, Some(step.text.clone()), command]
+                    .into_iter()
+                    .flatten(),
+            )
+        })
+    }
+
+    /// Returns the steps that lose nothing as one text.
     #[must_use]
-    pub fn words(&self) -> String {
-        self.sentence(|step| step.command.is_none().then(|| step.text.clone()))
+    pub fn remedy(&self) -> String {
+        Vec::from_iter(self.clauses()).join("; ")
     }
+}
 
-    fn sentence(&self, word: impl Fn(&Advice) -> Option<String>) -> String {
-        match Vec::from_iter(self.remedies.iter().filter_map(word)).as_slice() {
-            [] => self.seen.clone(),
-            steps => format!("{}{}{}", self.seen, self.joint, steps.join("; ")),
+/// One sentence, with the [remedy](Problem::remedy).
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (text, remedy) = (&self.text, self.remedy());
+        match text.contains([':', ';']) || remedy.contains(": ") {
+            _ if remedy.is_empty() => f.write_str(text),
+            true => write!(f, "{text}; {remedy}"),
+            false => write!(f, "{text}: {remedy}"),
         }
     }
 }
 
-/// One sentence, with all remedies.
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.sentence(|step| match &step.command {
-            Some(command) => Some(format!("run {command}")),
-            None => Some(step.text.clone()),
-        }))
-    }
-}
-
-impl From<&Problem> for Finding {
-    fn from(problem: &Problem) -> Self {
-        let step = |step: &Advice| match &step.command {
-            Some(command) => format!("{}: {command}", step.text),
-            None => step.text.clone(),
-        };
-        let remedy = Vec::from_iter(problem.remedies.iter().map(step)).join("; ");
-        Self::new(problem.code, problem.severity, &problem.seen, remedy)
-            .with_advice(problem.remedies.iter().cloned())
-    }
+/// Returns a warning for each sentence. These have their remedy in them, if there is one.
+pub fn warnings(code: Code, texts: impl IntoIterator<Item = String>) -> Vec<Problem> {
+    Vec::from_iter(texts.into_iter().map(|text| Problem::warning(code, text)))
 }

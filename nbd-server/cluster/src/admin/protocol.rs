@@ -11,7 +11,7 @@ use super::facts::Facts;
 use super::points::{Closest, Offer, Wanted};
 use super::room::{Need, Outlook};
 use super::votes::Decision;
-use super::{AdminError, Event, ExitCode, Finding, Status};
+use super::{AdminError, Event, ExitCode, Problem, Status};
 use crate::manager::admin::inventory::{Inventory, Query};
 use crate::manager::admin::service;
 
@@ -271,7 +271,7 @@ pub enum Request {
         /// The program's name for this group of findings.
         source: String,
         /// The findings. An empty list clears them.
-        findings: Vec<Finding>,
+        findings: Vec<Problem>,
         /// How long they stay unless they are sent again; without it, until `repld` ends.
         #[serde(default)]
         lifetime_ms: Option<u64>,

@@ -55,7 +55,11 @@ pub(super) fn start_users(host: &str) -> Advice {
 
 /// A command that begins by unmounting a file system.
 pub(super) fn unmount(host: &str, command: String) -> Advice {
-    Advice::run(host, "stop the programs that use it, then run", command)
+    Advice::run(
+        host,
+        "stop the programs that use it, and then unmount it",
+        command,
+    )
 }
 
 /// Shows the end of the log of `units`, which are joined by ` -u `.

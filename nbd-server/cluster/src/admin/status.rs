@@ -3,10 +3,11 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::Problem;
 use super::backup::BackupStatus;
 use super::facts::{Facts, Topic};
 use super::file_system::FileSystem;
-use super::finding::{Finding, ServiceState, UnlistedNode};
+use super::finding::{ServiceState, UnlistedNode};
 use super::paths::PathStatus;
 use super::undo::UndoStatus;
 use super::votes::Votes;
@@ -88,7 +89,7 @@ pub struct Status {
     pub verify: VerifyStatus,
     /// The findings, the worst first. A node of version 0.1 reports none.
     #[serde(default)]
-    pub findings: Vec<Finding>,
+    pub findings: Vec<Problem>,
     /// Nodes that were removed from the config file without `replctl drop`.
     #[serde(default)]
     pub unlisted_nodes: Vec<UnlistedNode>,
@@ -165,7 +166,7 @@ impl Status {
     /// Whether there is a finding with this code.
     #[must_use]
     pub fn has(&self, code: Code) -> bool {
-        self.findings.iter().any(|own| own.code == code.name())
+        self.findings.iter().any(|own| own.is(code))
     }
 
     /// Returns the volume of an export. The empty name refers to the only volume.

@@ -13,7 +13,6 @@
 //! - [`pacemaker`] adds Pacemaker's view of a service that it runs.
 //! - [`unused`] tells a disk that nothing needs from an outage.
 //! - [`notices`] chooses the nodes' hints that are shown beside them.
-//! - [`texts`] takes apart the texts of a status.
 
 mod causes;
 pub(crate) mod cluster_view;
@@ -31,7 +30,6 @@ mod stopping;
 mod summary;
 #[cfg(test)]
 pub mod tests;
-pub(super) mod texts;
 mod unused;
 mod words;
 
@@ -40,8 +38,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::facts::pacemaker::View;
-use super::remount::Remount;
-use super::{AdminError, Advice, Code, Finding, Health, Severity, Silence, Status};
+use super::{AdminError, Code, Health, Problem, Severity, Silence, Status};
 use crate::config::Config;
 use crate::manager::verdict::moving;
 use cluster_view::{ClusterView, Service};
@@ -53,36 +50,6 @@ pub use unused::Unused;
 
 /// The result of querying one node. `None` if it was not asked, or the answer is still to come.
 pub type Reply<'a> = Option<Result<&'a Status, &'a Silence>>;
-
-/// One fault, and the steps that repair it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Cause {
-    /// The name of a [`Code`]. A node of a later version may send one that this version lacks.
-    pub code: String,
-    /// The node that has the fault; null if it is a fault of the whole cluster.
-    pub node: Option<String>,
-    /// What is wrong.
-    pub text: String,
-    /// The steps, in order. Empty if the repair of another cause has to come first.
-    pub advice: Vec<Advice>,
-    #[serde(skip)]
-    pub(crate) urgency: Urgency,
-    #[serde(skip)]
-    pub(crate) harm: Harm,
-    #[serde(skip)]
-    quoted_silence: Option<String>,
-    #[serde(skip)]
-    remount: Option<Box<Remount>>,
-    /// For a cause that counts against the next host, a few words that follow "NODE is".
-    #[serde(skip)]
-    state: String,
-    /// The remedy as one text, if the cause comes from a finding or a rule.
-    #[serde(skip)]
-    pub(crate) remedy: String,
-    /// The config keys whose difference this cause explains.
-    #[serde(skip)]
-    keys: &'static [&'static str],
-}
 
 /// The order of the causes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -111,61 +78,31 @@ pub(crate) enum Urgency {
     Notice,
 }
 
-impl Cause {
-    pub(crate) fn new(
+impl Problem {
+    /// A problem that the verdict has found itself.
+    pub(crate) fn cause(
         code: Code,
         node: Option<&str>,
         urgency: Urgency,
         text: impl Into<String>,
     ) -> Self {
-        Self {
-            code: code.name().to_owned(),
-            node: node.map(str::to_owned),
-            text: text.into(),
-            advice: Vec::new(),
-            urgency,
-            harm: Harm::HostFault,
-            quoted_silence: None,
-            remount: None,
-            state: String::new(),
-            remedy: String::new(),
-            keys: &[],
-        }
-    }
-
-    pub(crate) fn rated(node: &str, finding: &Finding, harm: Harm) -> Self {
-        let urgency = match finding.severity {
-            Severity::Notice => Urgency::Notice,
-            _ => Urgency::Fault,
-        };
-        Self {
-            code: finding.code.clone(),
-            advice: finding.advice.clone(),
-            harm,
-            remount: finding.remount.clone(),
-            remedy: finding.remedy.clone(),
-            ..Self::new(Code::NodeFault, Some(node), urgency, &finding.text)
-        }
-    }
-
-    /// Makes the remedy a step, if there is no other one.
-    fn with_steps(self) -> Self {
-        let in_words = self.advice.is_empty() && !self.remedy.is_empty();
-        let node = self.node.as_deref().filter(|_| in_words);
-        let step = node.map(|node| Advice::manual(node, &self.remedy));
-        self.with(step)
-    }
-
-    /// Converts the cause to a finding, which has the remedy in its sentence.
-    #[must_use]
-    pub fn finding(&self) -> Finding {
-        let severity = match self.urgency {
+        let severity = match urgency {
             Urgency::Notice => Severity::Notice,
             _ => Severity::Degraded,
         };
-        let mut finding = Finding::new(Code::NodeFault, severity, &self.text, &self.remedy);
-        finding.code.clone_from(&self.code);
-        finding.with_advice(self.advice.clone())
+        Self {
+            node: node.map(str::to_owned),
+            urgency,
+            ..Self::new(code, severity, text)
+        }
+    }
+
+    /// Returns a problem of `node` as a cause of the verdict.
+    pub(crate) fn rated(&self, node: &str, harm: Harm) -> Self {
+        Self {
+            harm,
+            ..self.bounded().on(node)
+        }
     }
 
     /// Whether a drill fails if the host that runs the service has this cause.
@@ -174,33 +111,23 @@ impl Cause {
         self.harm.answers().drill == Answer::Refuses
     }
 
-    fn quoting_silence_of(self, node: &str) -> Self {
-        let quoted_silence = Some(node.to_owned());
+    /// Whether the cause ends by itself, or with the repair of another one.
+    #[must_use]
+    pub fn is_effect(&self) -> bool {
+        self.advice.is_empty() || self.urgency == Urgency::Passing
+    }
+
+    fn quoting_silence(self) -> Self {
         Self {
-            quoted_silence,
+            quoted_silence: self.node.as_deref().map(Box::from),
             ..self
         }
     }
 
-    /// Whether the text includes the error of the query to `node`.
+    /// Whether `node` has the problem.
     #[must_use]
-    pub fn quotes_silence_of(&self, node: &str) -> bool {
-        self.quoted_silence.as_deref() == Some(node)
-    }
-
-    pub(crate) fn with(mut self, advice: impl IntoIterator<Item = Advice>) -> Self {
-        self.advice.extend(advice);
-        self
-    }
-
-    fn is_of(&self, node: &str) -> bool {
+    pub fn is_of(&self, node: &str) -> bool {
         self.node.as_deref() == Some(node)
-    }
-
-    /// Whether the cause has this code.
-    #[must_use]
-    pub fn is(&self, code: Code) -> bool {
-        self.code == code.name()
     }
 }
 
@@ -222,7 +149,7 @@ pub struct Judgement {
     /// The nodes of which any one may stop now.
     pub may_stop: Vec<String>,
     /// The faults, the most urgent first.
-    pub causes: Vec<Cause>,
+    pub causes: Vec<Problem>,
     /// The statement of who serves, with which the summary begins.
     #[serde(skip)]
     pub head: String,
@@ -231,7 +158,7 @@ pub struct Judgement {
     pub outlook: String,
     /// The results of comparing the hosts. Each is also a cause.
     #[serde(skip)]
-    pub differences: Vec<Cause>,
+    pub differences: Vec<Problem>,
     /// Whether a majority refuses the asking host, which therefore cannot tell who serves.
     #[serde(skip)]
     pub is_locked_out: bool,
@@ -274,6 +201,7 @@ impl Judgement {
         let redundancy = redundancy.as_ref();
         let causes = causes::find(&cluster, redundancy);
         let summary = summary::summary(&cluster, redundancy, &causes);
+        let text = summary::with_causes(&summary, &causes);
         let (outlook, summary, head) = (summary.outlook(), summary.line(), summary.head);
         let serves = service.serving();
         let effects_on = |name: &str| {
@@ -310,7 +238,7 @@ impl Judgement {
                 Service::Split(..) => Some(0),
                 _ => serves.and(redundancy).map(Redundancy::may_fail),
             },
-            text: summary::with_causes(&summary, &causes),
+            text,
             summary,
             may_stop: may_stop.map(str::to_owned).collect(),
             causes,
@@ -358,8 +286,8 @@ impl Judgement {
     }
 
     /// The differences of which a move to `to` only warns.
-    pub fn warnings_of_move(&self, to: &str) -> impl Iterator<Item = &Cause> {
-        let warns = move |d: &&Cause| d.is_of(to) && d.harm.answers().moving != Answer::Accepts;
+    pub fn warnings_of_move(&self, to: &str) -> impl Iterator<Item = &Problem> {
+        let warns = move |d: &&Problem| d.is_of(to) && d.harm.answers().moving != Answer::Accepts;
         self.differences.iter().filter(warns)
     }
 
@@ -371,7 +299,7 @@ impl Judgement {
     }
 
     /// The causes that lower the health.
-    pub fn faults(&self) -> impl Iterator<Item = &Cause> {
+    pub fn faults(&self) -> impl Iterator<Item = &Problem> {
         self.causes.iter().filter(|c| c.urgency != Urgency::Notice)
     }
 
@@ -385,7 +313,7 @@ impl Judgement {
 impl Status {
     /// The causes that this report shows by itself. Empty if the node is `ok`.
     #[must_use]
-    pub fn causes(&self, config: &Config) -> Vec<Cause> {
+    pub fn causes(&self, config: &Config) -> Vec<Problem> {
         if self.health == Health::Ok {
             return Vec::new();
         }

@@ -23,7 +23,7 @@ use crate::admin::advice::Action;
 use crate::admin::facts::Seen;
 use crate::admin::facts::needs::Client;
 use crate::admin::remount::Remount;
-use crate::admin::{Advice, Finding, Status, faults, repairs};
+use crate::admin::{Advice, Problem, Status, faults, repairs};
 use crate::config::{Config, Node};
 pub use crate::host::clock::now_ms;
 use crate::host::mount_table::Mount;
@@ -399,7 +399,7 @@ impl UsedDevice {
     /// Builds the finding for a dead device, with the commands that restore it. `status` is `None`
     /// if `repld` is not running.
     #[must_use]
-    pub fn finding(&self, config: &Config, node: &Node, status: Option<&Status>) -> Finding {
+    pub fn finding(&self, config: &Config, node: &Node, status: Option<&Status>) -> Problem {
         let (name, device, volume) = (&node.name, show(&self.path), quoted(&self.volume));
         let primary = status.and_then(|status| status.primary.as_ref());
         let is_here = primary.is_none_or(|primary| primary == name);
@@ -426,8 +426,6 @@ impl UsedDevice {
         };
         if let Some(command) = remount.disconnect.clone() {
             finding.advice.insert(0, repairs::disconnect(name, command));
-            finding.remedy = waiting::remedy(&finding.advice);
-            finding = finding.bounded();
         } else if is_here && pacemaker::manages(node) {
             // Pacemaker's agent attaches only with `replctl`.
             finding = with_pacemaker_first(finding, name);
@@ -500,7 +498,7 @@ fn mount_again(source: &Path, mounts: &[Mount]) -> Vec<String> {
 /// Puts Pacemaker's recovery before the steps of `finding`. Those remain for a device that is not
 /// one of its resources, and for a fault that its monitor tolerates. Not for a leftover beside
 /// another Primary: Pacemaker would find the mount twice, and restart the healthy service.
-fn with_pacemaker_first(mut finding: Finding, node: &str) -> Finding {
+fn with_pacemaker_first(mut finding: Problem, node: &str) -> Problem {
     let mut steps = vec![
         Advice::run(
             node,
@@ -514,7 +512,6 @@ fn with_pacemaker_first(mut finding: Finding, node: &str) -> Finding {
             "crm_mon -1rf",
         ),
     ];
-    finding.remedy = waiting::remedy(&steps);
     if let Some(first) = finding
         .advice
         .first_mut()
@@ -525,7 +522,7 @@ fn with_pacemaker_first(mut finding: Finding, node: &str) -> Finding {
             .insert_str(0, "only if Pacemaker does not recover the device, ");
     }
     steps.append(&mut finding.advice);
-    finding.with_advice(steps)
+    finding.with(steps)
 }
 
 fn show(path: &Path) -> String {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::admin::admitted::{are_all_admitted, has_second_copy, is_admitted};
 use crate::admin::{
-    Advice, Code, Connection, DiskState, Finding, Membership, PeerStatus, Role, Severity, Status,
+    Advice, Code, Connection, DiskState, Membership, PeerStatus, Problem, Role, Severity, Status,
 };
 use crate::config::{Config, Node, NodeRole};
 use crate::host::bounded;
@@ -196,21 +196,17 @@ impl Progress {
             .confirmed(&self.resource)
     }
 
-    /// Returns a finding about the move. Its remedy is the first step.
+    /// Returns a finding about the move.
     #[must_use]
-    pub fn report(&self, severity: Severity, state: &str, advice: Vec<Advice>) -> Finding {
-        let remedy = advice.first().map_or_else(String::new, |step| {
-            let what = step.command.as_ref().unwrap_or(&step.text);
-            format!("next on {}: {what}", step.host)
-        });
+    pub fn report(&self, severity: Severity, state: &str, advice: Vec<Advice>) -> Problem {
         let text = format!("move from DRBD's {}: {state}", self.resource);
-        Finding::new(Code::DrbdMove, severity, text, remedy).with_advice(advice)
+        Problem::new(Code::DrbdMove, severity, text).with(advice)
     }
 
     /// Returns the finding for a step that this host has begun. `status` is `None` while `repld`
     /// does not run.
     #[must_use]
-    pub fn finding(&self, config: &Config, me: &str, status: Option<&Status>) -> Option<Finding> {
+    pub fn finding(&self, config: &Config, me: &str, status: Option<&Status>) -> Option<Problem> {
         let here = |text, verb| self.advice(config, me, text, verb);
         let switch = || {
             let back = here("or undo the switch", "switch-back");

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use repl_cluster::admin::activity::Counters;
-use repl_cluster::admin::{Finding, PeerStatus, Role, Severity, Status, Suspended, load};
+use repl_cluster::admin::{PeerStatus, Problem, Role, Severity, Status, Suspended, load};
 use repl_cluster::config::Config;
 
 use super::episode::{Episode, Sample};
@@ -78,7 +78,7 @@ impl Slowness {
         interval: &Counters,
         status: &Status,
         congested: &[String],
-    ) -> Vec<Finding> {
+    ) -> Vec<Problem> {
         if status.role != Role::Primary {
             *self = Self::default();
             return Vec::new();
@@ -103,7 +103,7 @@ impl Slowness {
         config: &Config,
         interval: &Counters,
         status: &Status,
-    ) -> Option<Finding> {
+    ) -> Option<Problem> {
         let (awaited, latency) = interval.awaited(config, status).unwrap_or_default();
         // Suspended I/O and a slow link have their own causes.
         let is_explained = status.suspended != Suspended::No
@@ -169,7 +169,7 @@ mod tests {
                 findings = slowness.judge(&subject.config, &interval, &subject.status, &congested);
             }
             assert!(findings.iter().all(|finding| finding.spares_service));
-            let found = Vec::from_iter(findings.iter().map(|f| (f.code().unwrap(), f.severity)));
+            let found = Vec::from_iter(findings.iter().map(|f| (f.code, f.severity)));
             assert_eq!(found, expected.as_slice(), "{seconds} s");
         }
     }

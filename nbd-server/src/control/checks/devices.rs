@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use repl_cluster::admin::Finding;
+use repl_cluster::admin::Problem;
 use repl_cluster::host::clock::now_ms;
 use repl_cluster::host::path_watch::PathWatch;
 use repl_cluster::node::attached::waiting::held_devices;
@@ -24,7 +24,7 @@ pub(super) fn paths(_: &Subject, watch: &PathWatch) {
 }
 
 /// Returns the periodic check. No client may have been served before this is called.
-pub(super) fn watcher() -> impl FnMut(&Subject) -> Vec<Finding> + Send {
+pub(super) fn watcher() -> impl FnMut(&Subject) -> Vec<Problem> + Send {
     let started_ms = now_ms();
     let mut before: Option<Vec<UsedDevice>> = None;
     let mut faulty_since = BTreeMap::new();
@@ -45,7 +45,7 @@ pub(super) fn watcher() -> impl FnMut(&Subject) -> Vec<Finding> + Send {
 }
 
 /// Returns the findings of the devices that have had a fault for [`PATIENCE`].
-fn waiting(subject: &Subject, faulty_since: &mut BTreeMap<PathBuf, Instant>) -> Vec<Finding> {
+fn waiting(subject: &Subject, faulty_since: &mut BTreeMap<PathBuf, Instant>) -> Vec<Problem> {
     let (before, now) = (std::mem::take(faulty_since), Instant::now());
     let mut findings = Vec::new();
     for device in held_devices(&subject.node) {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nix::sys::statvfs::{FsFlags, statvfs};
-use repl_cluster::admin::{Finding, Role, Severity, faults, undo_kept};
+use repl_cluster::admin::{Problem, Role, Severity, faults, undo_kept};
 use repl_cluster::config::{Config, ConfigError};
 use repl_cluster::host::file_id::FileId;
 use repl_cluster::host::memo::Memo;
@@ -89,7 +89,7 @@ struct OpenFiles {
 }
 
 impl OpenFiles {
-    fn check(&mut self, subject: &Subject) -> Vec<Finding> {
+    fn check(&mut self, subject: &Subject) -> Vec<Problem> {
         let node = &subject.node;
         let data = data_files(subject);
         let lock = node.lock_path();
@@ -154,7 +154,7 @@ impl OpenFiles {
 
 /// Checks the file systems of `data_dir` and of the stores that are files. `full` holds those that
 /// were nearly full at the previous check.
-fn space(subject: &Subject, full: &mut BTreeSet<u64>) -> Vec<Finding> {
+fn space(subject: &Subject, full: &mut BTreeSet<u64>) -> Vec<Problem> {
     let (node, name) = (&subject.node, &subject.node.name);
     let stores = node.stores.iter().map(|store| &store.path);
     let stores = stores.filter(|path| path.is_file());
@@ -201,7 +201,7 @@ struct StartFiles {
 }
 
 impl StartFiles {
-    fn check(&mut self, subject: &Subject) -> Vec<Finding> {
+    fn check(&mut self, subject: &Subject) -> Vec<Problem> {
         let Subject {
             config,
             node,
@@ -245,7 +245,7 @@ impl StartFiles {
 
 /// Reports the undo settings that the start has kept, until `file` has them too or a reload has
 /// replaced them. A later edit that waits for its `adjust` is no finding.
-fn kept_undo(Subject { config, node, .. }: &Subject, file: &Config) -> Option<Finding> {
+fn kept_undo(Subject { config, node, .. }: &Subject, file: &Config) -> Option<Problem> {
     let active = config.undo_file(node)?;
     let differs = |other: &Config| {
         let found = other.node(&node.name);

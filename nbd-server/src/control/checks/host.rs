@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use repl_cluster::admin::{Finding, faults, path_faults};
+use repl_cluster::admin::{Problem, faults, path_faults};
 use repl_cluster::config::{NodeRole, programs};
 use repl_cluster::host::path_watch::PathWatch;
 use repl_cluster::host::{net, program};
@@ -39,7 +39,7 @@ fn drbd_file(subject: &Subject, watch: &PathWatch) {
 
 /// Reports an unfinished move from DRBD. Its end is noted, so that a node that is dropped years
 /// later does not bring the finding back.
-fn drbd_move(subject: &Subject) -> io::Result<Option<Finding>> {
+fn drbd_move(subject: &Subject) -> io::Result<Option<Problem>> {
     let Some(progress) = Progress::load(&subject.node)? else {
         return Ok(None);
     };
@@ -53,7 +53,7 @@ fn drbd_move(subject: &Subject) -> io::Result<Option<Finding>> {
 
 /// A listening socket survives the removal of its address, so only a new one shows the loss.
 /// While the host has another address of the node, its peers report the lost path.
-fn addresses(subject: &Subject) -> Vec<Finding> {
+fn addresses(subject: &Subject) -> Vec<Problem> {
     let (node, file) = (&subject.node, &subject.config.file);
     let lost = Vec::from_iter(node.addresses().filter(|address| net::is_absent(*address)));
     if lost.len() == node.addresses().count() {
@@ -64,7 +64,7 @@ fn addresses(subject: &Subject) -> Vec<Finding> {
     lost.iter().map(missing).collect()
 }
 
-fn missing_programs(subject: &Subject) -> Vec<Finding> {
+fn missing_programs(subject: &Subject) -> Vec<Problem> {
     let (node, name) = (&subject.node, &subject.node.name);
     // A witness never runs the service. On a data node the service runs outside the sandbox of
     // `repld`, which may hide its file from this check.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use repl_cluster::admin::{Finding, faults};
+use repl_cluster::admin::{Problem, faults};
 use repl_cluster::host::loops::writable_loop;
 use repl_cluster::host::path_watch::PathWatch;
 
@@ -22,7 +22,7 @@ pub(super) fn watch(probes: &Probes) {
 
 /// Keeps a notice after the loop device is gone, until a verification finds all copies intact.
 /// `unverified` is the date of the last such verification when a loop device was last seen.
-fn with_reminder(subject: &Subject, unverified: &mut Option<Option<String>>) -> Vec<Finding> {
+fn with_reminder(subject: &Subject, unverified: &mut Option<Option<String>>) -> Vec<Problem> {
     let (mounted, last_clean) = (mounted_stores(subject), &subject.status.verify.last_clean);
     if !mounted.is_empty() {
         *unverified = Some(last_clean.clone());
@@ -43,13 +43,11 @@ fn opens(subject: &Subject, watch: &PathWatch) {
     stores(subject).for_each(|store| watch.add_opens(&store));
 }
 
-fn mounted_stores(subject: &Subject) -> Vec<Finding> {
+fn mounted_stores(subject: &Subject) -> Vec<Problem> {
     let name = &subject.node.name;
     let loops = stores(subject).filter_map(|store| writable_loop(&store));
     loops
-        .map(|found| {
-            faults::store_mounted(&subject.config, name, &found, &found.device, found.remedy())
-        })
+        .map(|found| faults::store_mounted(&subject.config, name, &found, &found.device))
         .collect()
 }
 

@@ -2,15 +2,15 @@
 
 use std::io;
 
-use repl_cluster::admin::Finding;
+use repl_cluster::admin::Problem;
 
 use crate::control::common::{Subject, or_last};
 
 /// While `check` fails, its last finding stays, and a notice names the `input` and the error.
 pub(super) fn keeping_last(
     input: &'static str,
-    check: fn(&Subject) -> io::Result<Option<Finding>>,
-) -> impl FnMut(&Subject) -> Vec<Finding> {
+    check: fn(&Subject) -> io::Result<Option<Problem>>,
+) -> impl FnMut(&Subject) -> Vec<Problem> {
     let words = move |subject: &Subject| {
         let remedy = format!("check the files in {}", subject.node.data_dir.display());
         (format!("read {input}"), remedy)
@@ -30,7 +30,7 @@ mod tests {
         let subject = bench.subject();
         let file = record_path(&subject.node);
         let mut check = keeping_last("x", |s| unfinished(&s.config, &s.node));
-        let mut codes = || Vec::from_iter(check(&subject).iter().filter_map(Finding::code));
+        let mut codes = || Vec::from_iter(check(&subject).iter().map(|found| found.code));
         std::fs::write(&file, r#"{"step": "restoring"}"#).unwrap();
         assert_eq!(codes(), [Code::Unprotected]);
         std::fs::write(&file, "{").unwrap();

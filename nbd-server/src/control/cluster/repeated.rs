@@ -1,10 +1,10 @@
 //! The findings that the Primary reports for nodes that cannot report them.
 
 use repl_cluster::admin::verdict::rules::{Host, Pair, settings};
-use repl_cluster::admin::{Code, Finding, Role, Status, faults};
+use repl_cluster::admin::{Code, Problem, Role, Status, faults};
 use repl_cluster::config::Config;
 
-pub(super) fn findings(config: &Config, own: &Status, peers: &[&Status]) -> Vec<Finding> {
+pub(super) fn findings(config: &Config, own: &Status, peers: &[&Status]) -> Vec<Problem> {
     let is_followed = |peer: &&&Status| own.role == Role::Primary && own.reaches(&peer.node);
     let peers = peers.iter().filter(is_followed);
     peers
@@ -14,19 +14,19 @@ pub(super) fn findings(config: &Config, own: &Status, peers: &[&Status]) -> Vec<
 
 /// `repl-witness` has neither metrics nor `[notify]`. It may be a stranger's, so it must neither call
 /// this node down, nor suggest commands for another host.
-fn witness_disk(config: &Config, peer: &Status) -> Option<Finding> {
+fn witness_disk(config: &Config, peer: &Status) -> Option<Problem> {
     let witness = config
         .repl_witness()
         .filter(|witness| witness.name == peer.node)?;
     let finding = peer
         .findings
         .iter()
-        .find(|finding| finding.code() == Some(Code::WitnessDisk))?;
+        .find(|finding| finding.is(Code::WitnessDisk))?;
     Some(faults::reported_witness_disk(&witness.name, &finding.text))
 }
 
 /// A host without `[service]` cannot tell that it lacks the section.
-fn not_joined(config: &Config, own: &Status, peer: &Status) -> Option<Finding> {
+fn not_joined(config: &Config, own: &Status, peer: &Status) -> Option<Problem> {
     let (active, standby) = (Host::of(config, own)?, Host::of(config, peer)?);
     let found = settings::not_joined(Pair {
         config,
@@ -34,7 +34,7 @@ fn not_joined(config: &Config, own: &Status, peer: &Status) -> Option<Finding> {
         standby,
     })
     .ok()??;
-    Some(found.finding().sparing())
+    Some(found.sparing())
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use repl_cluster::admin::{AdminError, ExitCode, Finding, Severity};
+use repl_cluster::admin::{AdminError, ExitCode, Problem, Severity};
 
 use super::changes::Changes;
 
@@ -28,7 +28,7 @@ enum Source {
 
 #[derive(Debug)]
 struct Entry {
-    findings: Vec<Finding>,
+    findings: Vec<Problem>,
     expires: Option<Instant>,
 }
 
@@ -48,7 +48,7 @@ impl Findings {
     }
 
     /// The findings that have not expired.
-    pub(crate) fn current(&self, now: Instant) -> Vec<Finding> {
+    pub(crate) fn current(&self, now: Instant) -> Vec<Problem> {
         let mut entries = self.entries.borrow_mut();
         entries.retain(|_, entry| entry.expires.is_none_or(|at| now < at));
         let all = entries.values().flat_map(|entry| &entry.findings);
@@ -56,19 +56,19 @@ impl Findings {
     }
 
     /// Replaces and logs the findings of a source.
-    fn replace(&self, source: Source, mut findings: Vec<Finding>, expires: Option<Instant>) {
-        findings.truncate(PER_SOURCE_MAX);
+    fn replace(&self, source: Source, findings: &[Problem], expires: Option<Instant>) {
+        let findings = Vec::from_iter(findings.iter().take(PER_SOURCE_MAX).map(Problem::bounded));
         let mut entries = self.entries.borrow_mut();
         let before = entries.remove(&source).map_or(Vec::new(), |e| e.findings);
-        let lacks = |list: &[Finding], code: &str| list.iter().all(|f| f.code != code);
-        for new in findings.iter().filter(|f| lacks(&before, &f.code)) {
+        let lacks = |list: &[Problem], code| list.iter().all(|f| f.code != code);
+        for new in findings.iter().filter(|f| lacks(&before, f.code)) {
             match new.severity {
-                Severity::Notice => tracing::info!("{new} [{}]", new.code),
-                _ => tracing::warn!("{new} [{}]", new.code),
+                Severity::Notice => tracing::info!("{new} [{}]", new.code_name()),
+                _ => tracing::warn!("{new} [{}]", new.code_name()),
             }
         }
-        for old in before.iter().filter(|f| lacks(&findings, &f.code)) {
-            tracing::info!("resolved: {} [{}]", old.text, old.code);
+        for old in before.iter().filter(|f| lacks(&findings, f.code)) {
+            tracing::info!("resolved: {} [{}]", old.text, old.code_name());
         }
         if before != findings {
             self.changes.announce();
@@ -79,15 +79,15 @@ impl Findings {
     }
 
     /// Replaces the findings of one part of `repld`. An empty list clears them.
-    pub(crate) fn set(&self, source: &'static str, findings: Vec<Finding>) {
-        self.replace(Source::Daemon(source), findings, None);
+    pub(crate) fn set(&self, source: &'static str, findings: Vec<Problem>) {
+        self.replace(Source::Daemon(source), &findings, None);
     }
 
     /// Replaces the findings of another program on this host.
     pub(crate) fn set_of_program(
         &self,
         name: String,
-        findings: &[Finding],
+        findings: &[Problem],
         lifetime_ms: Option<u64>,
     ) -> Result<(), AdminError> {
         if name.len() > NAME_BYTES_MAX {
@@ -102,7 +102,6 @@ impl Findings {
             return Err(AdminError::new(ExitCode::Failed, text));
         }
         let expires = lifetime_ms.and_then(|ms| now.checked_add(Duration::from_millis(ms)));
-        let findings = findings.iter().map(Finding::bounded).collect();
         self.replace(source, findings, expires);
         Ok(())
     }
@@ -113,8 +112,8 @@ mod tests {
     use super::*;
     use repl_cluster::admin::Code;
 
-    fn full() -> Vec<Finding> {
-        vec![Finding::new(Code::DiskFull, Severity::Degraded, "full", "")]
+    fn full() -> Vec<Problem> {
+        vec![Problem::warning(Code::DiskFull, "full")]
     }
 
     #[test]
@@ -145,7 +144,7 @@ mod tests {
     fn a_program_may_update_and_clear_its_findings_at_the_limit_and_then_frees_its_place() {
         let findings = Findings::new(Changes::default());
         let set =
-            |name: usize, list: &[Finding]| findings.set_of_program(name.to_string(), list, None);
+            |name: usize, list: &[Problem]| findings.set_of_program(name.to_string(), list, None);
         findings.set("space", full());
         (0..PROGRAMS_MAX).for_each(|name| set(name, &full()).unwrap());
         assert!(set(PROGRAMS_MAX, &full()).is_err());

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use repl_cluster::admin::{Code, Finding, Severity, Status};
+use repl_cluster::admin::{Code, Problem, Status};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::path_watch::PathWatch;
 use repl_cluster::host::threads::lock;
@@ -32,15 +32,15 @@ pub(crate) struct Subject {
 /// node cannot do, and the remedy.
 pub(crate) fn or_last(
     words: impl Fn(&Subject) -> (String, String),
-    mut check: impl FnMut(&Subject) -> io::Result<Vec<Finding>>,
-) -> impl FnMut(&Subject) -> Vec<Finding> {
+    mut check: impl FnMut(&Subject) -> io::Result<Vec<Problem>>,
+) -> impl FnMut(&Subject) -> Vec<Problem> {
     let mut last = Vec::new();
     move |subject| {
         let error = check(subject).map(|found| last = found).err();
         let notice = error.map(|error| {
             let (task, remedy) = words(subject);
             let text = format!("{} cannot {task}: {error}", subject.node.name);
-            Finding::new(Code::NotCompared, Severity::Notice, text, remedy)
+            Problem::notice(Code::NotCompared, text).fix(remedy)
         });
         last.iter().cloned().chain(notice).collect()
     }
@@ -87,7 +87,7 @@ impl Probes {
         &self,
         name: &'static str,
         period: Duration,
-        check: impl FnMut(&Subject) -> Vec<Finding> + Send + 'static,
+        check: impl FnMut(&Subject) -> Vec<Problem> + Send + 'static,
     ) {
         self.run(name, async move |_| tick(period).await, check);
     }
@@ -99,7 +99,7 @@ impl Probes {
         name: &'static str,
         period: Duration,
         watch: fn(&Subject, &PathWatch),
-        mut check: impl FnMut(&Subject) -> Vec<Finding> + Send + 'static,
+        mut check: impl FnMut(&Subject) -> Vec<Problem> + Send + 'static,
     ) {
         let (mut schedule, paths) = (
             self.cx.check_schedule(period),
@@ -120,7 +120,7 @@ impl Probes {
         &self,
         name: &'static str,
         mut pause: impl AsyncFnMut(bool) + 'static,
-        check: impl FnMut(&Subject) -> Vec<Finding> + Send + 'static,
+        check: impl FnMut(&Subject) -> Vec<Problem> + Send + 'static,
     ) {
         let (cx, report) = (Rc::clone(&self.cx), Rc::clone(&self.report));
         let check = Arc::new(Mutex::new(check));

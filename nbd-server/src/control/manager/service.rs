@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use repl_cluster::admin::feed::OBSERVERS_WAIT;
 use repl_cluster::admin::finding::ServiceState;
-use repl_cluster::admin::{AdminError, ExitCode, Finding, Role, Severity, Status, faults};
+use repl_cluster::admin::{AdminError, ExitCode, Problem, Role, Severity, Status, faults};
 use repl_cluster::config::NodeRole;
 use repl_cluster::host::threads::lock;
 use repl_cluster::manager::admin::offer::Task;
@@ -155,7 +155,7 @@ impl Service {
     }
 
     /// Returns a finding for each order that is in force.
-    pub(in crate::control) fn order_findings(&self) -> Vec<Finding> {
+    pub(in crate::control) fn order_findings(&self) -> Vec<Problem> {
         let (config, orders) = (self.cx.config(), self.register.orders());
         let name = &config.nodes[self.cx.me].name;
         let maintenance = orders
@@ -170,7 +170,7 @@ impl Service {
         all.filter(|_| config.failover.is_some()).collect()
     }
 
-    fn report_findings(&self, report: &ServiceReport) -> Vec<Finding> {
+    fn report_findings(&self, report: &ServiceReport) -> Vec<Problem> {
         let config = self.cx.config();
         let name = &config.nodes[self.cx.me].name;
         let failed = report

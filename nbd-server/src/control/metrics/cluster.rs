@@ -18,7 +18,7 @@ pub(super) fn encode(page: &mut Page<'_>, scrape: &Scrape) -> fmt::Result {
     };
     let help = "The verdict of replctl status --all on this host";
     page.gauges("cluster_health", help, one_of!(Health, health, "health"))?;
-    let counts = tally(["code"], causes.iter().map(|cause| [&*cause.code]));
+    let counts = tally(["code"], causes.iter().map(|cause| [cause.code_name()]));
     page.gauges("cluster_causes", "Causes of the verdict, by code", counts)?;
 
     let service = scrape.status.service.as_ref();

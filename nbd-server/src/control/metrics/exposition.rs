@@ -12,7 +12,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, prometheus_text, text};
 use prometheus_client::registry::Registry;
 use repl_cluster::admin::{
-    Cause, Connection, DiskState, Health, Judgement, PeerStatus, Replication, Role, Status,
+    Connection, DiskState, Health, Judgement, PeerStatus, Problem, Replication, Role, Status,
     Suspended, VolumeStatus,
 };
 use repl_cluster::host::clock::now;
@@ -36,7 +36,7 @@ pub(crate) struct Scrape {
     pub(crate) peers: Vec<usize>,
     pub(crate) status: Status,
     /// The causes that `replctl status` shows for this report.
-    pub(crate) causes: Vec<Cause>,
+    pub(crate) causes: Vec<Problem>,
     /// The latest verdict on the cluster.
     pub(crate) verdict: Option<Judgement>,
     pub(crate) outages: Totals,
@@ -98,10 +98,10 @@ impl Scrape {
         page.gauges("health", help, one_of!(Health, status.health, "health"))?;
         let help = "Findings on this node, by code and severity";
         let findings = status.findings.iter();
-        let findings = findings.map(|finding| [&*finding.code, finding.severity.as_str()]);
+        let findings = findings.map(|finding| [finding.code_name(), finding.severity.as_str()]);
         page.gauges("findings", help, tally(["code", "severity"], findings))?;
         let help = "Causes of this node's health, by code";
-        let causes = self.causes.iter().map(|cause| [&*cause.code]);
+        let causes = self.causes.iter().map(|cause| [cause.code_name()]);
         page.gauges("causes", help, tally(["code"], causes))?;
         let help = "The role of this node";
         page.gauges("role", help, one_of!(Role, status.role, "role"))?;

@@ -116,5 +116,7 @@ pub(super) fn codes(report: &Status) -> BTreeSet<String> {
         .findings
         .iter()
         .filter(|f| f.severity.health() != Health::Ok);
-    faults.map(|finding| finding.code.clone()).collect()
+    faults
+        .map(|finding| finding.code_name().to_owned())
+        .collect()
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use repl_cluster::admin::{Cause, Code, Health};
+use repl_cluster::admin::{Code, Health, Problem};
 
 use super::{Decision, Message, Watcher};
 use crate::control::common::news::Sample;
@@ -16,14 +16,14 @@ const PACEMAKER_RESTART: Duration = Duration::from_secs(60);
 pub(super) struct Verdicts {
     watcher: Watcher,
     /// The causes in the last message about this node that still exist.
-    covered: Vec<Cause>,
+    covered: Vec<Problem>,
     /// Whether that message had the health `down`.
     is_node_down: bool,
 }
 
 impl Verdicts {
     /// Notes a message about this node.
-    pub(super) fn cover(&mut self, health: Health, causes: Vec<Cause>) {
+    pub(super) fn cover(&mut self, health: Health, causes: Vec<Problem>) {
         (self.is_node_down, self.covered) = (health == Health::Down, causes);
     }
 
@@ -37,7 +37,7 @@ impl Verdicts {
         &mut self,
         resource: &str,
         sample: &Sample,
-        own: &[Cause],
+        own: &[Problem],
         after: Duration,
     ) -> Option<Message> {
         self.covered
@@ -47,7 +47,7 @@ impl Verdicts {
             return None;
         }
         let verdict = &sample.verdict;
-        let is_new = |cause: &&Cause| !self.covered.iter().any(|told| covers(told, cause));
+        let is_new = |cause: &&Problem| !self.covered.iter().any(|told| covers(told, cause));
         let news: BTreeSet<_> = verdict.faults().filter(is_new).map(key).collect();
         let is_open = self
             .watcher
@@ -59,7 +59,7 @@ impl Verdicts {
         } else {
             Health::Ok
         };
-        let is_silence = |cause: &Cause| cause.is(Code::PacemakerUnknown);
+        let is_silence = |cause: &Problem| cause.is(Code::PacemakerUnknown);
         let may_restart =
             !is_worse && !news.is_empty() && verdict.faults().filter(is_new).all(is_silence);
         let after = if may_restart {
@@ -71,7 +71,10 @@ impl Verdicts {
         let Decision::Deliver(before) = self.watcher.observe(health, news, sample.at, after) else {
             return None;
         };
-        let codes = verdict.faults().map(|cause| cause.code.clone()).collect();
+        let codes = verdict
+            .faults()
+            .map(|cause| cause.code_name().to_owned())
+            .collect();
         let reason = if health == Health::Ok {
             ""
         } else {
@@ -87,7 +90,7 @@ impl Verdicts {
     }
 }
 
-fn key(cause: &Cause) -> String {
+fn key(cause: &Problem) -> String {
     // Many differences share these codes, and one must not hide the next.
     let detail = [
         Code::OtherSettings,
@@ -100,10 +103,10 @@ fn key(cause: &Cause) -> String {
     .into_iter()
     .any(|code| cause.is(code))
     .then_some(&cause.text);
-    format!("{} {:?} {detail:?}", cause.code, cause.node)
+    format!("{} {:?} {detail:?}", cause.code_name(), cause.node)
 }
 
-fn covers(told: &Cause, cause: &Cause) -> bool {
+fn covers(told: &Problem, cause: &Problem) -> bool {
     // A single node sees a dead peer as a lost connection.
     let is_same =
         told.code == cause.code || told.is(Code::NotConnected) && cause.is(Code::NodeDown);
@@ -120,7 +123,7 @@ mod tests {
     const AFTER: Duration = Duration::from_secs(10);
 
     /// Returns the message after two queries, of which the first is seen twice.
-    fn lasting(verdicts: &mut Verdicts, scene: &Scene, own: &[Cause]) -> Option<String> {
+    fn lasting(verdicts: &mut Verdicts, scene: &Scene, own: &[Problem]) -> Option<String> {
         let mut sample = Sample {
             at: Instant::now(),
             verdict: scene.verdict(),

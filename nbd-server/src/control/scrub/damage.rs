@@ -1,6 +1,6 @@
 //! Damaged blocks stay a finding, also across restarts, until a verification finds them repaired.
 
-use repl_cluster::admin::{DiskState, Finding, Status, faults};
+use repl_cluster::admin::{DiskState, Problem, Status, faults};
 use repl_cluster::config::Config;
 use replicator::view::{Diagnosis, View};
 
@@ -14,7 +14,7 @@ impl Dates {
         config: &Config,
         view: &View,
         diagnosis: &Diagnosis,
-    ) -> Vec<Finding> {
+    ) -> Vec<Problem> {
         let before = (self.saved.damaged.clone(), self.saved.has_lost_blocks);
         let ended = diagnosis.verifications_ended;
         if ended != self.damage_ended_count

@@ -134,10 +134,10 @@ impl Verifying {
     /// Ends a verification. `missed` and `damaged` have one bit for each node.
     fn end(&mut self, finished: bool, missed: u8, damaged: u8) -> Vec<Code> {
         let findings = self.findings_after(finished, missed, damaged);
-        findings.iter().filter_map(|f| f.code()).collect()
+        findings.iter().map(|f| f.code).collect()
     }
 
-    fn findings_after(&mut self, finished: bool, missed: u8, damaged: u8) -> Vec<super::Finding> {
+    fn findings_after(&mut self, finished: bool, missed: u8, damaged: u8) -> Vec<super::Problem> {
         let verified = Verified {
             finished,
             missed,

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use data_path::channel::{Snapshot, Trouble};
 use repl_cluster::admin::votes::Votes;
 use repl_cluster::admin::{
-    self, Connection, Finding, HANGS_AFTER_MS, Health, Role, Severity, Status, UnlistedNode, faults,
+    self, Connection, HANGS_AFTER_MS, Health, Problem, Role, Severity, Status, UnlistedNode, faults,
 };
 use repl_cluster::config::{Config, Node};
 use repl_cluster::tls::files::{Expiry, date};
@@ -29,7 +29,7 @@ impl StatusBuilder {
         mut status: Status,
         snapshot: &Snapshot,
         facts: &Facts,
-        damage: Vec<Finding>,
+        damage: Vec<Problem>,
     ) -> Status {
         let (config, diagnosis) = (self.cx.config(), &snapshot.diagnosis);
         let mut findings = Vec::new();
@@ -70,7 +70,7 @@ impl StatusBuilder {
         findings
             .extend(expiry.and_then(|e| certificate(&config, e, &status.node, SystemTime::now())));
         findings.extend(self.cx.findings.current(std::time::Instant::now()));
-        let mut report = Status::merge(status, findings);
+        let mut report = status;
         let nodes = diagnosis.unlisted.iter().map(|node| UnlistedNode {
             name: node.name.to_string(),
             votes: node.voter,
@@ -104,8 +104,9 @@ impl StatusBuilder {
         {
             codes.set_ailment(Ailment::Other);
         }
+        codes.lacks_primary = !snapshot.view.notice.is_empty();
         report.diagnosis = Some(codes);
-        report
+        Status::merge(report, findings)
     }
 }
 
@@ -117,7 +118,7 @@ fn disk(
     view: &View,
     trouble: &Trouble,
     frozen_dir: Option<PathBuf>,
-) -> Option<Finding> {
+) -> Option<Problem> {
     let advice = trouble.advice;
     Some(match (&trouble.failure, &trouble.silence) {
         (Some(failure), _) if view.failed => faults::node_failed(
@@ -144,7 +145,7 @@ fn disk(
 }
 
 /// Nodes that were removed from the config file without `drop`. A Primary's own reason names them.
-fn unlisted(config: &Config, status: &Status, diagnosis: &Diagnosis) -> Option<Finding> {
+fn unlisted(config: &Config, status: &Status, diagnosis: &Diagnosis) -> Option<Problem> {
     if diagnosis.unlisted.is_empty() || status.role == Role::Primary {
         return None;
     }
@@ -153,7 +154,7 @@ fn unlisted(config: &Config, status: &Status, diagnosis: &Diagnosis) -> Option<F
 }
 
 /// Volumes that the stores need, and that have no place because the config file lacks them.
-fn unknown_volumes(config: &Config, status: &Status, diagnosis: &Diagnosis) -> Option<Finding> {
+fn unknown_volumes(config: &Config, status: &Status, diagnosis: &Diagnosis) -> Option<Problem> {
     let names = diagnosis.lacking_volumes.iter().map(|name| name.as_str());
     let is_unknown = |name: &&str| config.volumes.iter().all(|volume| volume.name != *name);
     let unknown: Vec<_> = names.filter(is_unknown).collect();
@@ -161,7 +162,7 @@ fn unknown_volumes(config: &Config, status: &Status, diagnosis: &Diagnosis) -> O
 }
 
 /// A Secondary that is disconnected from the Primary cannot see that it falls behind.
-fn disconnected(status: &Status) -> Option<Finding> {
+fn disconnected(status: &Status) -> Option<Problem> {
     let mut peers = status.peers.iter();
     let follows = |name: &String| status.reaches(name);
     if status.health != Health::Ok
@@ -174,7 +175,7 @@ fn disconnected(status: &Status) -> Option<Finding> {
     Some(faults::standalone(&status.node, &peer.name))
 }
 
-fn certificate(config: &Config, expiry: &Expiry, node: &str, now: SystemTime) -> Option<Finding> {
+fn certificate(config: &Config, expiry: &Expiry, node: &str, now: SystemTime) -> Option<Problem> {
     let has_expired = match expiry.at.duration_since(now) {
         Ok(left) if left >= CERTIFICATE_MARGIN => return None,
         left => left.is_err(),

@@ -1,7 +1,7 @@
 //! Findings that another program reports.
 
 use repl_cluster::admin::client::{set_findings, status_of};
-use repl_cluster::admin::{Code, Finding, Severity};
+use repl_cluster::admin::{Code, Problem};
 
 use super::*;
 
@@ -15,12 +15,7 @@ fn a_finding_reaches_other_hosts_until_it_is_cleared_or_expires() {
     let config = config(&dir, 2);
     let daemon = Daemon::start(&config, 0);
     let (a, b) = (&config.nodes[0], &config.nodes[1]);
-    let found = [Finding::new(
-        Code::DiskFull,
-        Severity::Degraded,
-        "x fails on a",
-        "fix x",
-    )];
+    let found = [Problem::warning(Code::DiskFull, "x fails on a").fix("fix x")];
     set_findings(a, "test", &found, None).unwrap();
 
     let mut remote = Client::connect_remote(&config, b, a).unwrap();

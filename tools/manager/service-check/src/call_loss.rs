@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use repl_base::ui::explain::Code;
 use repl_check::Outcome;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::{Ack, Config, NodeRole, OnNoQuorum};
 use repl_service::required_settings::{LEASE_MS, has_last_host};
 
@@ -146,7 +146,7 @@ mod tests {
             let risks = risks(&config);
             assert_eq!(risks.len(), named.iter().len(), "{named:?}: {risks:?}");
             assert!(
-                named.is_none_or(|text| risks[0].seen.contains(text)),
+                named.is_none_or(|text| risks[0].text.contains(text)),
                 "{risks:?}"
             );
         }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use repl_base::Failure;
 use repl_base::ui::explain::Code;
 use repl_check::{Host, Outcome};
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::Node;
 use repl_cluster::config::backup::Method;
 use repl_cluster::node::backups::ResultFile;

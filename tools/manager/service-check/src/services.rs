@@ -1,10 +1,11 @@
 //! Checks that this host can run the service of `[service]`, and that a fault would be survived.
 
 use repl_base::system::systemd;
-use repl_check::{Host, Outcome, warnings};
+use repl_check::{Host, Outcome};
 use repl_cluster::admin::Code;
+use repl_cluster::admin::Problem;
 use repl_cluster::admin::client::status_of;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::warnings;
 use repl_cluster::manager::admin::service::Phase;
 use repl_cluster::manager::config::service::ServiceConfig;
 use repl_failover as failover;
@@ -91,7 +92,6 @@ pub(super) fn audit(host: &Host<'_>, service: &ServiceConfig) -> Result<Vec<Outc
         return Ok(Vec::new());
     };
     let found = subject.audit().map_err(warn)?;
-    let found = Vec::from_iter(found.iter().map(ToString::to_string).map(warn));
     Ok(passed_unless(
         found,
         "the service uses no local data on this host",
@@ -123,15 +123,7 @@ pub(super) fn transports(service: &ServiceConfig) -> Vec<Problem> {
 /// Checks the settings of the service's servers, once it is known which host has the active ones.
 pub(super) fn settings(&Host { config, node, .. }: &Host<'_>) -> Option<Vec<Problem>> {
     let active = status_of(node).ok()?.primary?;
-    Some(differences(&local::setting_warnings(
-        config,
-        active == node.name,
-    )))
-}
-
-fn differences(texts: &[String]) -> Vec<Problem> {
-    let lines = texts.iter().map(|text| text.replace("\n  ", " "));
-    warnings(Code::OtherSettings, lines)
+    Some(local::setting_warnings(config, active == node.name))
 }
 
 /// Warns if neither a program nor a monitoring system would learn of a fault.
@@ -177,7 +169,7 @@ pub(super) fn backup_method(&Host { config, node, .. }: &Host<'_>) -> Option<Out
             (_, None) => {
                 let seen = "backups fail while this node is Primary, because it has no undo file";
                 let remedy = "set [undo] size, or its undo_size";
-                Err(Problem::warning(Code::BackupFailed, seen).fix_after("; ", remedy))
+                Err(Problem::warning(Code::BackupFailed, seen).fix(remedy))
             }
             (Ok(found), _) => match backups::unmounted(config, method) {
                 Some(text) => Err(Problem::warning(Code::NoBackup, text)),

@@ -12,7 +12,7 @@ use std::time::Duration;
 use repl_base::system::step;
 use repl_base::system::systemd::{self, Properties, Property};
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::manager::config::service::ServiceConfig;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -31,7 +31,7 @@ fn ask(program: &str, arguments: &[&str]) -> step::Ended {
 pub(crate) fn limits(service: &ServiceConfig) -> Vec<Problem> {
     let limits = licences::limits(service).into_iter();
     let texts = limits.chain(bundles::limits(service));
-    repl_check::warnings(Code::RiskyHost, texts.map(|text| text + "."))
+    repl_cluster::admin::warnings(Code::RiskyHost, texts.map(|text| text + "."))
 }
 
 /// Names the units that sleep before each start.

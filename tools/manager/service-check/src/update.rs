@@ -10,7 +10,7 @@ mod restarts;
 pub(super) mod target;
 
 use repl_check::Host;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 
 pub(super) fn of_programs(host: &Host<'_>) -> Option<Vec<Problem>> {
     let facts = programs::observe(

@@ -25,7 +25,7 @@ use std::time::Duration;
 use repl_base::system::programs::poll;
 use repl_base::system::step::{self, Cancel};
 use repl_base::system::systemd::Property;
-pub(crate) use repl_cluster::manager::admin::service::AuditFinding as Finding;
+use repl_cluster::admin::{Code, Problem};
 use repl_cluster::manager::config::service::{Probe, ServiceConfig};
 use rustix::process::Signal;
 
@@ -135,7 +135,7 @@ impl Subject {
     }
 
     /// Runs the audit. Changes nothing.
-    pub fn audit(&self) -> Result<Vec<Finding>, String> {
+    pub fn audit(&self) -> Result<Vec<Problem>, String> {
         self.within(TIMEOUT, Scope::All, |scene| {
             let holes = databases::Suspects::default().findings(&scene)?;
             Ok([scene.confirmed_findings()?, holes].concat())
@@ -143,7 +143,7 @@ impl Subject {
     }
 
     /// Returns only the findings about paths, which a stop of the service does not change.
-    pub fn audit_paths(&self) -> Result<Vec<Finding>, String> {
+    pub fn audit_paths(&self) -> Result<Vec<Problem>, String> {
         self.within(TIMEOUT, Scope::All, |scene| paths::required(&scene))
     }
 
@@ -189,12 +189,8 @@ pub fn leaks_under_pacemaker(
 }
 
 /// Returns a finding that no single command repairs.
-fn finding(text: impl std::fmt::Display, remedy: impl Into<String>) -> Finding {
-    Finding {
-        text: repl_base::text::line(text),
-        remedy: remedy.into(),
-        command: None,
-    }
+fn finding(text: impl std::fmt::Display, remedy: impl AsRef<str>) -> Problem {
+    Problem::warning(Code::NotReplicated, repl_base::text::line(text)).fix(remedy)
 }
 
 fn unaudited(why: impl std::fmt::Display) -> String {
@@ -288,7 +284,7 @@ impl Scene {
         }
     }
 
-    fn confirmed_findings(&self) -> Result<Vec<Finding>, String> {
+    fn confirmed_findings(&self) -> Result<Vec<Problem>, String> {
         let mut findings = self.complete()?.process_findings();
         if !findings.is_empty() {
             std::thread::sleep(CONFIRM_PAUSE);
@@ -300,7 +296,7 @@ impl Scene {
         Ok([findings, self.path_findings()?].concat())
     }
 
-    fn path_findings(&self) -> Result<Vec<Finding>, String> {
+    fn path_findings(&self) -> Result<Vec<Problem>, String> {
         Ok([
             paths::required(self),
             paths::configured(self).map_err(unaudited)?,

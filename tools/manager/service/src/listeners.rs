@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::manager::admin::offer::Transport;
 use repl_cluster::manager::config::service::ServiceConfig;
 
@@ -110,16 +110,16 @@ fn judge(service: &ServiceConfig, host: &Host, mut connections: Vec<Connection>)
             "{name} answers at the virtual address ({}), but does not move with the service",
             listed(ports)
         );
-        let remedy = "If the phones need it, add its unit and its directory to [service]";
-        found.push(Problem::warning(Code::OtherServer, seen).fix_after(". ", remedy));
+        let remedy = "if the phones need it, add its unit and its directory to [service]";
+        found.push(Problem::warning(Code::OtherServer, seen).fix(remedy));
     }
     for (name, places) in connected(&moving, &staying, &connections) {
         let seen = format!(
             "the service is connected to {name} ({}), which does not move with it",
             listed(places)
         );
-        let remedy = "Add its unit and its directory to [service], or run it on every host";
-        found.push(Problem::warning(Code::OtherServer, seen).fix_after(". ", remedy));
+        let remedy = "add its unit and its directory to [service], or run it on every host";
+        found.push(Problem::warning(Code::OtherServer, seen).fix(remedy));
     }
     found
 }

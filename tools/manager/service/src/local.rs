@@ -6,10 +6,9 @@ use std::path::Path;
 use repl_base::nodes::queries::{ask_all, ask_each, judge};
 use repl_base::system::tree::TreeStats;
 use repl_base::text;
-use repl_base::ui::advice::shown_command;
 use repl_base::ui::table;
-use repl_cluster::admin::Cause;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Code;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::{Config, Node};
 use repl_cluster::manager::admin::inventory::{Kind, Query};
 use repl_cluster::manager::config::provider::Provider;
@@ -31,7 +30,7 @@ fn is_replicated(service: &ServiceConfig, path: impl AsRef<Path>) -> bool {
 pub struct Local {
     /// Each path, with the reason why it matters.
     paths: BTreeMap<String, String>,
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Problem>,
 }
 
 impl Local {
@@ -52,7 +51,7 @@ impl Local {
     fn ask_programs(&mut self, service: &ServiceConfig, is_standby: bool) {
         let profiles = match systems::of_units(&service.units) {
             Ok(profiles) => profiles,
-            Err(why) => return self.warnings.push(format!("{why}.")),
+            Err(why) => return self.warnings.push(unknown(why)),
         };
         for profile in profiles {
             if is_standby && !profile.places.are_settings_local {
@@ -70,18 +69,19 @@ impl Local {
                 );
             }
             let named = places::directories(profile, &service.units);
-            self.warnings
-                .extend(named.unknown.iter().map(|why| format!("{why}.")));
+            self.warnings.extend(named.unknown.iter().map(unknown));
             let (name, mut outside) = (profile.name, named.directories);
             outside.retain(|dir| !is_replicated(service, dir));
             for dir in outside {
                 self.paths
                     .insert(dir.display().to_string(), format!("used by {name}"));
                 if !places::is_packaged(&dir) {
-                    self.warnings.push(format!(
-                        "{name} on this host keeps data in {dir:?}, which is not replicated. Change \
-                         that setting, or add a directory of its own to [service]."
-                    ));
+                    let text = format!(
+                        "{name} on this host keeps data in {dir:?}, which is not replicated"
+                    );
+                    let remedy = "change that setting, or add a directory of its own to [service]";
+                    self.warnings
+                        .push(Problem::warning(Code::OtherSettings, text).fix(remedy));
                 }
             }
         }
@@ -112,11 +112,11 @@ impl Local {
                 Ok(mut traits) => {
                     traits.retain_files(|path| !is_replicated(service, path));
                     self.warnings.extend(traits.unknown.iter().map(|why| {
-                        format!("some versions or files of {name} are unknown, and may be shown as missing: {why}.")
+                        unknown(format!("some versions or files of {name} are unknown, and may be shown as missing: {why}"))
                     }));
                     hosts.push((node, traits));
                 }
-                Err(why) => self.warnings.push(format!("{why}.")),
+                Err(why) => self.warnings.push(unknown(why)),
             }
         }
         if model.is_some() {
@@ -135,8 +135,7 @@ impl Local {
         }
         self.warnings.extend(
             rest.iter()
-                .flat_map(|(node, traits)| compare_traits((first.0, &first.1), (node, traits)))
-                .map(warning),
+                .flat_map(|(node, traits)| compare_traits((first.0, &first.1), (node, traits))),
         );
     }
 
@@ -152,31 +151,22 @@ impl Local {
     }
 }
 
-/// Words a difference for the terminal, with its command on a line of its own.
-pub(crate) fn warning(found: Cause) -> String {
-    let mut steps = found.advice.iter().filter(|step| step.loses.is_some());
-    match steps.find_map(|step| Some((step, shown_command(step)?))) {
-        Some((step, command)) => format!(
-            "{}. On {}, {}. That overwrites the other copy:\n  {command}",
-            found.text, step.host, step.text
-        ),
-        _ => format!("{}.", found.finding()),
-    }
+fn unknown(why: impl ToString) -> Problem {
+    Problem::warning(Code::NotCompared, why.to_string())
 }
 
 /// Returns a warning for each difference between the hosts, and then the [`setting_warnings`].
-pub fn warnings(config: &Config, node: &Node, active: &str) -> Vec<String> {
+pub fn warnings(config: &Config, node: &Node, active: &str) -> Vec<Problem> {
     let replies = ask_all(config, node);
     let differences = judge(config, &replies).differences.into_iter();
     differences
-        .map(warning)
         .chain(setting_warnings(config, active == node.name))
         .collect()
 }
 
 /// Returns a warning for each setting of this host's servers that names a local directory, or does
 /// not suit the provider's address.
-pub fn setting_warnings(config: &Config, is_active: bool) -> Vec<String> {
+pub fn setting_warnings(config: &Config, is_active: bool) -> Vec<Problem> {
     let Some(service) = &config.service else {
         return Vec::new();
     };
@@ -185,7 +175,7 @@ pub fn setting_warnings(config: &Config, is_active: bool) -> Vec<String> {
     let mut warnings = local.warnings;
     if is_active {
         // Only the active host has the service's settings.
-        warnings.extend(nat_problems(service).iter().map(Problem::to_string));
+        warnings.extend(nat_problems(service));
     }
     warnings
 }

@@ -1,6 +1,6 @@
 //! The steps that an update leaves to the admin. `replctl check` prints them.
 
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::admin::{Code, Connection, Status};
 use replicator::wire::hello::LEVEL_MIN;
 

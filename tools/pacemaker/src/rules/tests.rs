@@ -21,10 +21,10 @@ fn faults(cib: &Element, site: &Site) -> Vec<String> {
     let cib = cib::resolved(cib);
     let graph = Graph::of(&cib, &|path| path.contains("pbx")).unwrap();
     let line = |problem: Problem| {
-        let step = &problem.remedies[0];
+        let step = &problem.advice[0];
         format!(
             "{}: {}",
-            problem.seen,
+            problem.text,
             step.command.as_ref().unwrap_or(&step.text)
         )
     };

@@ -3,8 +3,8 @@
 //! The obstacles only explain. Whether the service survives a stop is the scheduler's answer.
 
 use repl_cluster::admin::Advice;
+use repl_cluster::admin::Problem;
 use repl_cluster::admin::facts::pacemaker::{Kind, Obstacle};
-use repl_cluster::admin::problem::Problem;
 use repl_cluster::config::NodeRole;
 use repl_cluster::host::shell::quoted;
 
@@ -104,12 +104,12 @@ impl<'a> Finder<'a> {
 
     /// Adds a setting of which `replctl check` warns too.
     fn add_setting(&mut self, host: Option<&str>, problem: Problem) {
-        for step in problem.remedies {
+        for step in problem.advice {
             let step = match step.command {
                 Some(command) => Advice::run(&self.here, "correct that", command),
                 None => Advice::manual(&self.here, step.text),
             };
-            self.push(host, Kind::Order, problem.seen.clone(), step);
+            self.push(host, Kind::Order, problem.text.clone(), step);
         }
     }
 
@@ -224,8 +224,8 @@ impl<'a> Finder<'a> {
             let hosts = crate::host::data_hosts(self.scene.config, cib);
             let void = pair::void_fence(cib, &hosts).filter(|_| self.scene.config.nodes.len() == 2);
             if let Some(problem) = void {
-                let step = Advice::manual(&self.here, &problem.remedies[0].text);
-                self.push(None, Kind::NoFence, problem.seen, step);
+                let step = Advice::manual(&self.here, &problem.advice[0].text);
+                self.push(None, Kind::NoFence, problem.text, step);
             }
             for host in hosts {
                 let Some(problem) = fencing::unused_fence(cib, &host) else {
@@ -236,7 +236,7 @@ impl<'a> Finder<'a> {
                 self.add(
                     host.as_deref(),
                     Kind::NoFence,
-                    problem.seen,
+                    problem.text,
                     "correct that",
                     command,
                 );

@@ -13,8 +13,8 @@ use repl_base::nodes::on_disk::{self, Disk};
 use repl_base::system::host::probe_direct_io;
 use repl_base::ui::explain::Code;
 use repl_base::ui::status::bytes;
+use repl_cluster::admin::Problem;
 use repl_cluster::admin::Severity;
-use repl_cluster::admin::problem::Problem;
 use repl_cluster::config::{Config, Node, Volume, WithoutRoom, size};
 use repl_cluster::host::inspect::{Inspection, Kind, inspect};
 use repl_cluster::host::lock::User;
@@ -27,8 +27,8 @@ use replicator::recover::read_superblock;
 use replicator::store::sums;
 
 use crate::host::{Host, Outcome};
-use crate::observer::warnings;
 use crate::start::as_created;
+use repl_cluster::admin::warnings;
 
 /// Whether the node has metadata. [`node`] reports the error.
 fn is_created(node: &Node) -> Result<bool, Problem> {
@@ -69,7 +69,7 @@ pub(super) fn node(host: &Host<'_>) -> Result<Vec<Outcome>, Problem> {
         superblock(config, node)
     } else if let Some((file, why)) = mounts::unmounted(config, node) {
         let seen = format!("{} is missing: {why}", file.display());
-        Err(Problem::failure(Code::NotMounted, seen).fix_after("; ", "mount it"))
+        Err(Problem::failure(Code::NotMounted, seen).fix("mount it"))
     } else {
         Ok("not created yet: run replctl create".into())
     }])
@@ -80,8 +80,7 @@ fn late_writes(severity: Severity, path: &Path, pid: i32) -> Problem {
         "writes of the terminated process {pid} have not reached {} yet, and repld waits for them",
         path.display()
     );
-    Problem::new(Code::LateWrites, severity, seen)
-        .fix_after("; ", "look for errors of that device in dmesg")
+    Problem::new(Code::LateWrites, severity, seen).fix("look for errors of that device in dmesg")
 }
 
 pub(super) fn foreign_store(host: &Host<'_>) -> Option<Problem> {
@@ -206,7 +205,7 @@ fn unreadable(path: &Path, error: &io::Error) -> Problem {
         "{} cannot be read or opened ({error}), so it was not checked",
         path.display()
     );
-    Problem::failure(Code::Unreadable, text).fix_after("; ", remedy)
+    Problem::failure(Code::Unreadable, text).fix(remedy)
 }
 
 /// Warns of volumes that differ between the config file and the superblock.
@@ -348,7 +347,7 @@ fn refused(setting: &str, dir: &Path, error: &io::Error) -> Problem {
         _ => (error.to_string(), "choose another directory"),
     };
     let seen = format!("{setting} {}: {why}", dir.display());
-    Problem::failure(Code::BadDirectory, seen).fix_after("; ", remedy)
+    Problem::failure(Code::BadDirectory, seen).fix(remedy)
 }
 
 pub(super) fn data_dir(node: &Node) -> Result<Vec<Outcome>, Problem> {
@@ -367,9 +366,7 @@ pub(super) fn data_dir(node: &Node) -> Result<Vec<Outcome>, Problem> {
             dir.display()
         );
         let remedy = "a local file system is faster and safer";
-        findings.push(Err(
-            Problem::warning(Code::FileSystem, seen).fix_after("; ", remedy)
-        ));
+        findings.push(Err(Problem::warning(Code::FileSystem, seen).fix(remedy)));
     }
     Ok(findings)
 }
@@ -407,7 +404,7 @@ fn room_for_new_files(config: &Config, node: &Node) -> Outcome {
             bytes(needed)
         );
         let remedy = format!("free some space or make the {largest} smaller");
-        Err(Problem::failure(Code::LittleSpace, seen).fix_after("; ", remedy))
+        Err(Problem::failure(Code::LittleSpace, seen).fix(remedy))
     } else if free < most {
         Err(Problem::warning(
             Code::LittleSpace,
@@ -474,11 +471,11 @@ fn check_file(
             let seen = format!("{shown} is missing, but this node was created with it");
             let remedy =
                 format!("mount its disk, correct the config, or restore it. {RECREATE_ADVICE}");
-            Err(Problem::failure(Code::BadFile, seen).fix_after("; ", remedy))
+            Err(Problem::failure(Code::BadFile, seen).fix(remedy))
         }
         Kind::File if !created => {
             let seen = format!("{shown} already exists, but this node is not created");
-            Err(Problem::failure(Code::NotBlank, seen).fix_after("; ", remedy))
+            Err(Problem::failure(Code::NotBlank, seen).fix(remedy))
         }
         Kind::File | Kind::Device => open(path, &found, created, remedy, fits),
         _ => Err(Problem::failure(
@@ -505,12 +502,12 @@ fn open(
         return Err(match user {
             User::Ended(pid) => late_writes(Severity::Down, path, pid),
             User::Process(pid, name) => in_use(&format!("in use by process {pid} ({name})"))
-                .fix_after("; ", "stop it, or name another file or device"),
+                .fix("stop it, or name another file or device"),
             User::Unseen => {
                 in_use("locked from another container or host, and repld waits for the lock")
             }
             User::Other => in_use("in use, mounted or part of another device")
-                .fix_after("; ", "release it or name another"),
+                .fix("release it or name another"),
         });
     }
     if found.kind() == Kind::Device
@@ -519,12 +516,12 @@ fn open(
         if size == 0 {
             let seen = format!("{shown} has no medium");
             let remedy = "attach it, or name another device";
-            return Err(Problem::failure(Code::BadFile, seen).fix_after("; ", remedy));
+            return Err(Problem::failure(Code::BadFile, seen).fix(remedy));
         }
         if !created && !found.is_blank().map_err(|e| unreadable(path, &e))? {
             let seen = format!("{shown} is not blank: its first or last MiB contains data");
-            let remedy = format!("Choose another device, or {remedy}");
-            return Err(Problem::failure(Code::NotBlank, seen).fix_after(". ", remedy));
+            let remedy = format!("choose another device, or {remedy}");
+            return Err(Problem::failure(Code::NotBlank, seen).fix(remedy));
         }
     }
     let file = DirectFile::look_at(path).map_err(|error| match &error {
@@ -557,7 +554,7 @@ fn superblock(config: &Config, node: &Node) -> Outcome {
                 "{}: one copy of the superblock is damaged or old; repld repairs it when it starts",
                 path.display()
             );
-            return Err(Problem::warning(Code::DamagedMeta, seen).fix_after("; ", again));
+            return Err(Problem::warning(Code::DamagedMeta, seen).fix(again));
         }
         Ok(chosen) => chosen.superblock,
         Err(text) => {
@@ -565,7 +562,7 @@ fn superblock(config: &Config, node: &Node) -> Outcome {
                 return Err(unreadable(&path, &error));
             }
             let seen = format!("{}: {text}", path.display());
-            return Err(Problem::failure(Code::DamagedMeta, seen).fix_after("; ", again));
+            return Err(Problem::failure(Code::DamagedMeta, seen).fix(again));
         }
     };
     let (resource, name) = (superblock.resource.as_str(), superblock.node.as_str());

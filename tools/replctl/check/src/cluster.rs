@@ -2,9 +2,9 @@
 //! node can run in spite of them.
 
 use repl_base::nodes::queries::judge;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::admin::verdict::rules;
-use repl_cluster::admin::{Cause, Code, Severity, Status};
+use repl_cluster::admin::{Code, Severity, Status};
 use repl_cluster::node::observers::observe;
 
 use crate::host::{Host, Outcome};
@@ -15,10 +15,15 @@ fn own_report<'a>(host: &'a Host<'_>) -> Option<&'a Status> {
 }
 
 /// Whether the screen would repeat itself. Only warnings are left out, so no result depends on it.
-fn is_told(host: &Host<'_>, text: &str) -> bool {
-    let own = text.strip_prefix(&format!("on {}, ", host.node.name));
-    let text = own.unwrap_or(text);
-    host.problems().any(|told| told.to_string().contains(text))
+fn is_told(host: &Host<'_>, new: &Problem) -> bool {
+    let is_own = new.is_of(&host.node.name);
+    let mut alike = host.problems().filter(|told| told.code == new.code);
+    // This host's own rows have its shortages and its audit, with more details.
+    let has_row = matches!(
+        new.code,
+        Code::LittleSpace | Code::ThinPool | Code::NotReplicated
+    );
+    alike.any(|told| told.text == new.text || is_own && has_row)
 }
 
 /// Compares the hosts. While its `repld` is stopped, this one runs the verdict's observers itself.
@@ -34,17 +39,14 @@ pub(super) fn differences(host: &Host<'_>) -> Vec<Problem> {
     } else {
         verdict.differences.clone()
     };
-    // The rows "space" have this host's shortages with their sizes.
-    let is_own_room = |cause: &&Cause| {
-        let is_room = [Code::LittleSpace, Code::ThinPool]
-            .map(Code::name)
-            .contains(&&*cause.code);
-        is_room && cause.node.as_ref() == Some(&node.name)
-    };
-    let differences = differences.iter().filter(|cause| !is_own_room(cause));
-    let findings = differences.map(|difference| difference.finding());
-    let new = findings.filter(|finding| !is_told(host, &finding.text));
-    Vec::from_iter(new.map(|finding| Problem::of(&finding, Severity::Degraded)))
+    let new = differences.into_iter().filter(|new| !is_told(host, new));
+    Vec::from_iter(new.map(as_warning))
+}
+
+/// A line of `check` does not say which node has the problem, so each step names its host.
+fn as_warning(mut problem: Problem) -> Problem {
+    (problem.severity, problem.node) = (Severity::Degraded, None);
+    problem
 }
 
 pub(super) fn causes(host: &Host<'_>) -> Vec<Problem> {
@@ -56,9 +58,8 @@ pub(super) fn causes(host: &Host<'_>) -> Vec<Problem> {
     }));
     // A new cluster has to pass before its first promotion.
     if own_report(host).is_some_and(|own| own.epoch > 0) {
-        for cause in verdict.faults().filter(|cause| !is_told(host, &cause.text)) {
-            let code = Code::named(&cause.code).unwrap_or(Code::NodeFault);
-            found.push(Problem::warning(code, &cause.text).fix_after("; ", SEE));
+        for cause in verdict.faults().filter(|cause| !is_told(host, cause)) {
+            found.push(Problem::warning(cause.code, &cause.text).fix(SEE));
         }
     }
     found

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use repl_base::nodes::on_disk::Disk;
 use repl_base::ui::explain::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::Volume;
 use repl_cluster::node::stores;
 use replicator::recover::{RecoverError, recover};

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use repl_base::nodes::on_disk;
 use repl_base::system::paths::text_or_empty;
 use repl_base::ui::explain::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::mount_table;
 use repl_cluster::node::mounts;
@@ -68,7 +68,7 @@ fn judge(config: &Config, node: &Node, stacks: &Stacks, swaps: &str) -> Option<O
             let seen = "only a part of this node is encrypted, so a stolen disk can reveal its \
                         data";
             let remedy = format!("encrypt or erase {plain}{unknown}");
-            Err(Problem::warning(Code::PartlyEncrypted, seen).fix_after("; ", remedy))
+            Err(Problem::warning(Code::PartlyEncrypted, seen).fix(remedy))
         }
         None => Ok(format!(
             "found no data, key or swap on an unencrypted disk{unknown}"

@@ -2,7 +2,7 @@
 
 use repl_base::Failure;
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::host::shell::quoted;
 use repl_volume::hiding::{Store, fstab};
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use repl_base::Failure;
 use repl_base::nodes::queries::Reply;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::admin::{Code, Status};
 use repl_cluster::config::{Config, Node, NodeRole};
 use repl_cluster::manager::config::service::ServiceConfig;

@@ -31,13 +31,13 @@ use std::io::IsTerminal;
 use repl_base::Failure;
 use repl_base::nodes::on_disk::is_running;
 use repl_base::ui::output::{is_brief, print, readable};
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::{Config, Node};
 
 pub use backing_files::free_bytes;
 pub use encryption::loses_encryption;
 pub use host::{Host, Outcome, Plan, is_data_node};
-pub use observer::{Observer, Stage, User, always, of_service, row, warnings};
+pub use observer::{Observer, Stage, User, always, of_service, row};
 
 /// Runs the rows of `user`, both the disk's and `more`, and adds their lines to `host`.
 fn observe(host: &mut Host<'_>, user: User, more: &[Observer]) {
@@ -108,7 +108,7 @@ pub fn before_taking_disks(config: &Config, node: &Node) -> Result<(), Failure> 
 
 /// Refuses a set-up on a host that a hypervisor's snapshot would hang.
 pub fn refuse_hanging_snapshots(node: &Node) -> Result<(), Failure> {
-    let problem = snapshots::check(node, repl_cluster::admin::problem::Problem::failure);
+    let problem = snapshots::check(node, repl_cluster::admin::Problem::failure);
     problem.map_or(Ok(()), |problem| Err(Failure::Failed(problem.to_string())))
 }
 
@@ -118,11 +118,11 @@ pub fn before_protecting(
     node: &Node,
     plan: Plan<'_>,
     more: &[Observer],
-) -> Vec<String> {
+) -> Vec<Problem> {
     let mut host = Host::new(config, node);
     host.plan = Some(plan);
     observe(&mut host, User::Protect, more);
-    host.problems().map(Problem::to_string).collect()
+    host.problems().cloned().collect()
 }
 
 fn failures(host: &Host<'_>) -> Vec<String> {

@@ -6,7 +6,7 @@ use data_path::reactor::{OPERATIONS_MAX, available_bytes, data_path_bytes};
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
 use repl_base::ui::explain::Code;
 use repl_base::ui::status::bytes;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::Config;
 use repl_cluster::startup::{self, FILES_MIN};
 use replicator::store::sums;
@@ -65,7 +65,7 @@ pub(super) fn memory(config: &Config) -> Outcome {
     let (text, has) = (bytes(needed), bytes(available));
     if available < needed {
         let seen = format!("repld needs up to {text}, but only {has} is available");
-        return Err(lack(seen).fix_after("; ", "lower [policy] memory, or add memory"));
+        return Err(lack(seen).fix("lower [policy] memory, or add memory"));
     }
     Ok(format!("repld needs up to {text}, and {has} is available"))
 }
@@ -88,7 +88,7 @@ pub(super) fn locked_memory(config: &Config) -> Outcome {
             bytes(most)
         );
         let remedy = "set LimitMEMLOCK=infinity in the unit, or raise ulimit -l";
-        Err(Problem::warning(Code::NotLocked, seen).fix_after("; ", remedy))
+        Err(Problem::warning(Code::NotLocked, seen).fix(remedy))
     }
 }
 
@@ -97,12 +97,12 @@ pub(super) fn files() -> Outcome {
     let remedy = "set LimitNOFILE=65536 in the unit, or raise ulimit -n";
     if hard < FILES_MIN {
         let text = format!("RLIMIT_NOFILE is {hard} here, but repld needs {FILES_MIN}");
-        Err(Problem::failure(Code::FewFiles, text).fix_after("; ", remedy))
+        Err(Problem::failure(Code::FewFiles, text).fix(remedy))
     } else if hard < FILES_WANTED {
         let text = format!(
             "RLIMIT_NOFILE is {hard} here: repld may refuse connections when there are many"
         );
-        Err(Problem::warning(Code::FewFiles, text).fix_after("; ", remedy))
+        Err(Problem::warning(Code::FewFiles, text).fix(remedy))
     } else {
         Ok(format!("{hard} open files are allowed"))
     }

@@ -1,7 +1,6 @@
 //! The columns of the table of observers, and the loop over its rows.
 
-use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::manager::config::service::ServiceConfig;
 
 use crate::host::{Host, Outcome};
@@ -70,11 +69,6 @@ pub fn of_service<T>(look: fn(&Host<'_>, &ServiceConfig) -> T) -> impl Fn(&Host<
     move |host| host.service().map(|service| look(host, service))
 }
 
-/// Converts sentences that have their remedy in them, because other commands or hosts print them.
-pub fn warnings(code: Code, texts: impl IntoIterator<Item = String>) -> Vec<Problem> {
-    Vec::from_iter(texts.into_iter().map(|text| Problem::warning(code, text)))
-}
-
 pub(crate) fn run<'a>(host: &mut Host<'_>, user: User, rows: impl Iterator<Item = &'a Observer>) {
     let mut rows = Vec::from_iter(rows.filter(|row| row.users.contains(&user)));
     rows.sort_by_key(|row| row.stage);
@@ -125,7 +119,7 @@ impl<T: Found> Found for Result<Vec<T>, Problem> {
 
 #[cfg(test)]
 mod tests {
-    use repl_cluster::admin::{Finding, Severity, Status};
+    use repl_cluster::admin::{Code, Problem, Status};
 
     use super::Stage::{Access, Daemon, Files};
     use super::User::{Check, Init};
@@ -143,7 +137,7 @@ mod tests {
         let site = repl_testing::Site::new("a");
         let _repld = site.mock_repld();
         let status = repl_cluster::admin::client::status_of(site.node()).unwrap();
-        let hangs = Finding::new(Code::DiskHangs, Severity::Down, "", "");
+        let hangs = Problem::failure(Code::DiskHangs, "");
         for (user, findings, expected) in [
             (Check, vec![], "first disk later"),
             (Check, vec![hangs], "first later"),

@@ -18,10 +18,10 @@ use repl_base::nodes::on_disk;
 use repl_base::nodes::queries::{ask_each, is_connected};
 use repl_base::ui::explain::Code;
 use repl_base::ui::status::bytes;
+use repl_cluster::admin::Problem;
 use repl_cluster::admin::client::{Client, status_of};
 use repl_cluster::admin::hello::{self, Query};
 use repl_cluster::admin::last_host::LastHost;
-use repl_cluster::admin::problem::Problem;
 use repl_cluster::admin::remote::{GreetError, exchange, greet, least_timeout, unreachable};
 use repl_cluster::admin::{Membership, PeerStatus, Severity, Status, feed};
 use repl_cluster::config::{Config, MetricsListen, Node};
@@ -80,7 +80,7 @@ fn describe(me: &Node, paths: &[Node], probes: &[Probe], lacks_link: bool) -> Ve
                 let remedy = "check this network and the firewall, or run replctl adjust there if \
                               the address is new";
                 Problem::warning(Code::Unreachable, "only another of its addresses answers")
-                    .fix_after("; ", remedy)
+                    .fix(remedy)
             }
             Err(own) if !is_repeated || is_silent(probe) || own.code == Code::LostPackets => {
                 own.clone()
@@ -90,11 +90,11 @@ fn describe(me: &Node, paths: &[Node], probes: &[Probe], lacks_link: bool) -> Ve
             }
             Ok(()) if !is_repeated => {
                 let seen = "answers, but this node is not connected to it";
-                Problem::warning(Code::NotConnected, seen).fix_after("; ", "see replctl status")
+                Problem::warning(Code::NotConnected, seen).fix("see replctl status")
             }
             _ => return None,
         };
-        problem.seen = about(&problem.seen);
+        problem.text = about(&problem.text);
         Some(Err(problem))
     };
     let all = paths.iter().zip(probes).enumerate();
@@ -138,10 +138,11 @@ fn own(key: &str, address: SocketAddr, severity: Severity) -> Outcome {
     };
     Err(match error.kind() {
         io::ErrorKind::AddrInUse => {
-            bad("another program listens on it").fix_after("; ", "stop it, or use another port")
+            bad("another program listens on it").fix("stop it, or use another port")
         }
-        io::ErrorKind::AddrNotAvailable => bad("this host does not have that address")
-            .fix_after("; ", "correct the config or --node"),
+        io::ErrorKind::AddrNotAvailable => {
+            bad("this host does not have that address").fix("correct the config or --node")
+        }
         _ => bad(&error.to_string()),
     })
 }
@@ -362,9 +363,9 @@ mod tests {
             |name, bytes| super::difference(&[("db", 8 << 30)].into(), &[(name, bytes)].into());
         assert_eq!(difference("db", 8 << 30), None);
         assert!(difference("rec", 8 << 30).is_some());
-        let text = difference("db", 4 << 30).unwrap().seen;
+        let text = difference("db", 4 << 30).unwrap().text;
         assert_contains(&text, &["(db of 4 GiB)", "(db of 8 GiB)"]);
-        let text = difference("db", (8 << 30) - 4096).unwrap().seen;
+        let text = difference("db", (8 << 30) - 4096).unwrap().text;
         assert_contains(&text, &["(db of 8589930496 bytes)"]);
     }
 }

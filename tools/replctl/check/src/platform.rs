@@ -4,7 +4,7 @@ use std::path::Path;
 
 use repl_base::system::paths::text_or_empty;
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 
 /// `docs/guides/install.md` states these two requirements.
 const LINUX_MIN: (u32, u32) = (6, 1);

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use repl_base::system::systemd;
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::Service;
 use repl_cluster::startup;
 

@@ -3,9 +3,9 @@
 use repl_base::system::processes;
 use repl_base::system::systemd::{self, Property};
 use repl_base::ui::explain::Code;
+use repl_cluster::admin::Problem;
 use repl_cluster::admin::client::{ClientError, status_of};
-use repl_cluster::admin::problem::Problem;
-use repl_cluster::admin::{Finding, Health, Severity, Status};
+use repl_cluster::admin::{Diagnosis, Health, Severity, Status};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::node::attached::{UsedDevice, used_devices};
 
@@ -56,11 +56,15 @@ fn masked_unit(config: &Config) -> Option<Problem> {
 /// from its absence.
 pub(super) fn check(host: &Host<'_>) -> Vec<Outcome> {
     let (config, node) = (host.config, host.node);
-    let dead =
-        |device: &UsedDevice| Problem::of(&device.finding(config, node, None), Severity::Down);
+    let dead = |device: &UsedDevice| as_failure(device.finding(config, node, None));
     let mut found = match status_of(node) {
         Ok(report) if report.health == Health::Ok && report.findings.is_empty() => {
             return vec![Ok("repld runs, and reports no fault".into())];
+        }
+        Ok(report)
+            if report.findings.is_empty() && report.health != Health::Down && is_new(&report) =>
+        {
+            return vec![Ok("repld runs, and waits for its first use".into())];
         }
         Ok(report) => problems(config, &report),
         Err(ClientError::Absent { .. }) => {
@@ -75,12 +79,9 @@ pub(super) fn check(host: &Host<'_>) -> Vec<Outcome> {
         Err(_) if !host.is_running => Vec::new(),
         Err(error) => vec![Problem::unchecked("the health of repld", error)],
     };
-    // The screen has the audit's sentences already.
-    let audit = || {
-        host.problems()
-            .filter(|told| told.code == Code::NotReplicated)
-    };
-    found.retain(|new| !audit().any(|told| new.to_string().ends_with(&told.to_string())));
+    // The screen has a newer audit already.
+    let has_audit = host.problems().any(|told| told.is(Code::NotReplicated));
+    found.retain(|new| !(has_audit && new.is(Code::NotReplicated)));
     // Scripts rely on the exit code: a fault that `check` rates as a warning stays one.
     for new in &mut found {
         if (host.problems()).any(|told| told.code == new.code && !told.is_failure()) {
@@ -90,11 +91,23 @@ pub(super) fn check(host: &Host<'_>) -> Vec<Outcome> {
     found.into_iter().map(Err).collect()
 }
 
+fn is_new(report: &Status) -> bool {
+    report
+        .diagnosis
+        .as_ref()
+        .is_some_and(Diagnosis::awaits_first_promotion)
+}
+
+fn as_failure(mut problem: Problem) -> Problem {
+    problem.severity = Severity::Down;
+    problem
+}
+
 /// Returns a problem for each finding of the report, and one for the rest of `health_reason`.
 fn problems(config: &Config, report: &Status) -> Vec<Problem> {
-    let rated = |finding: &Finding| match finding.severity {
-        Severity::Notice => Problem::of(finding, Severity::Notice),
-        _ => Problem::of(finding, Severity::Down),
+    let rated = |finding: &Problem| match finding.severity {
+        Severity::Notice => finding.clone(),
+        _ => as_failure(finding.clone()),
     };
     let mut found = Vec::from_iter(report.findings.iter().map(rated));
     // The state of the replication is only a warning: a new cluster has to pass `check` before
@@ -121,8 +134,7 @@ mod tests {
             (Code::LittleSpace, Severity::Degraded),
             (Code::Stopping, Severity::Notice),
         ];
-        let findings =
-            findings.map(|(code, severity)| Finding::new(code, severity, code.name(), ""));
+        let findings = findings.map(|(code, severity)| Problem::new(code, severity, code.name()));
         repld.change(|r| *r = Status::merge(r.clone(), findings.into()));
         for (earlier, fails) in [
             (Problem::warning(Code::LittleSpace, ""), false),

@@ -3,7 +3,7 @@
 use repl_base::text;
 use repl_base::ui::explain;
 use repl_base::ui::output::{counted, readable};
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 
 use crate::host::Line;
 
@@ -17,7 +17,7 @@ fn row((subject, outcome): &Line, words: fn(&Problem) -> String) -> String {
         Ok(found) => format!("ok    {subject:<9} {}\n", text::line(found)),
         Err(problem) => {
             let mark = if problem.is_failure() { "FAIL" } else { "WARN" };
-            let (words, code) = (text::line(words(problem)), problem.code.name());
+            let (words, code) = (text::line(words(problem)), problem.code_name());
             format!("{mark}  {subject:<9} {words} [{code}]\n")
         }
     }
@@ -61,14 +61,21 @@ pub(super) fn for_terminal(node: &str, lines: &[Line], is_brief: bool) -> String
 
 /// A command has its own line, which is never wrapped.
 fn shown(line: &Line) -> String {
-    let commands = line
-        .1
-        .as_ref()
-        .err()
-        .into_iter()
-        .flat_map(Problem::commands);
+    let steps = line.1.as_ref().err();
+    let steps = steps.into_iter().flat_map(|problem| &problem.advice);
+    let harmless = steps.filter(|step| step.loses.is_none());
+    let commands = harmless.filter_map(|step| step.command.as_ref());
     let below = commands.map(|command| format!("    {}\n", text::line(command)));
-    readable(row(line, Problem::words)) + &String::from_iter(below)
+    readable(row(line, without_commands)) + &String::from_iter(below)
+}
+
+fn without_commands(problem: &Problem) -> String {
+    let mut problem = problem.clone();
+    problem
+        .advice
+        .iter_mut()
+        .for_each(|step| step.command = None);
+    problem.to_string()
 }
 
 #[cfg(test)]
@@ -90,7 +97,7 @@ mod tests {
 
     #[test]
     fn a_step_by_hand_is_part_of_the_sentence_on_both_screens() {
-        let problem = Problem::failure(Code::InUse, "a: b").fix_after("; ", "stop it");
+        let problem = Problem::failure(Code::InUse, "a: b").fix("stop it");
         let (lines, expected) = (
             [("store", Err(problem))],
             "FAIL  store     a: b; stop it [in-use]\n",

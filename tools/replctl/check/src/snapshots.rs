@@ -11,7 +11,7 @@ use std::path::Path;
 use repl_base::system::processes;
 use repl_base::ui::help::MANUAL_DIR;
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::{Node, NodeRole};
 use repl_cluster::host::bounded;
 use repl_cluster::host::shell::quoted;

@@ -4,8 +4,8 @@
 use repl_base::nodes::on_disk;
 use repl_base::ui::explain::Code;
 use repl_base::ui::output::counted;
+use repl_cluster::admin::Problem;
 use repl_cluster::admin::client::{Client, as_it_runs, status_of};
-use repl_cluster::admin::problem::Problem;
 use repl_cluster::config::compare::changed_sections;
 use repl_cluster::config::{Config, Node};
 use repl_cluster::node::running::{self, Running};
@@ -130,7 +130,7 @@ mod tests {
     #[test]
     fn each_part_that_repld_has_not_loaded_is_named_but_only_for_its_own_file() {
         let site = repl_testing::Site::new("ab");
-        let pending = |file: &Config| not_adjusted(file, site.node(), &site.config).map(|f| f.seen);
+        let pending = |file: &Config| not_adjusted(file, site.node(), &site.config).map(|f| f.text);
         let mut file = site.config.clone();
         file.volumes[0].size_bytes *= 2;
         assert_eq!(pending(&file), None);

@@ -1,7 +1,7 @@
 //! The disk's rows in the table of observers. `tools/manager/service-check/src` has the manager's.
 
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 
 use crate::backing_files::{self as files, has_idle_files, has_idle_stores, has_volumes};
 use crate::host::Host;

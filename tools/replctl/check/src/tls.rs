@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use repl_base::nodes::{private_files, witness_secret};
 use repl_base::ui::explain::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::{Config, Node};
 use repl_cluster::tls::identity::{Identity, IdentityError, replctl, secrets};
 use repl_cluster::tls::issued::replaces_secret;
@@ -59,7 +59,7 @@ pub(super) fn check(config: &Config, node: &Node) -> Vec<Outcome> {
             ),
         };
         let problem = Problem::warning(Code::NoTls, format!("insecure = true: {effect}"));
-        findings.push(Err(problem.fix_after("; ", remedy)));
+        findings.push(Err(problem.fix(remedy)));
     }
     if replaces_secret(config, node) && secrets(config, node).is_ok_and(|all| all.is_some()) {
         let seen =

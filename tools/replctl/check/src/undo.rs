@@ -5,7 +5,7 @@ use std::path::Path;
 use repl_base::nodes::on_disk;
 use repl_base::ui::explain::Code;
 use repl_base::ui::when::Clock;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::size;
 use repl_cluster::config::undo::UndoFile;
 use repl_cluster::startup::keeping_points;

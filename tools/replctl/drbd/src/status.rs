@@ -8,7 +8,7 @@ use repl_base::procedure::unchanged;
 use repl_base::ui::advice::shown_command;
 use repl_base::ui::output::print;
 use repl_cluster::admin::client::status_of;
-use repl_cluster::admin::{AdminError, Code, ExitCode, Finding, Membership};
+use repl_cluster::admin::{AdminError, Code, ExitCode, Membership, Problem};
 use repl_cluster::config::{Config, Node, NodeRole};
 use repl_cluster::node::migration::{Progress, Step, is_admitted};
 
@@ -63,7 +63,7 @@ pub fn with_progress(
 
 /// Returns the move as the status of a witness that runs and is not admitted. Its `repld` sees
 /// neither DRBD nor the move, so it would report an outage, and advise steps that are refused.
-fn of_waiting_witness(config: &Config, node: &Node) -> Option<Finding> {
+fn of_waiting_witness(config: &Config, node: &Node) -> Option<Problem> {
     let is_waiting = node.role != NodeRole::Data
         && Progress::load(node).is_ok_and(|progress| progress.is_some())
         && status_of(node).is_ok_and(|status| !is_admitted(status.membership))
@@ -71,7 +71,7 @@ fn of_waiting_witness(config: &Config, node: &Node) -> Option<Finding> {
     is_waiting.then(|| finding(config, node))?
 }
 
-fn screen(config: &Config, node: &Node, finding: &Finding) -> String {
+fn screen(config: &Config, node: &Node, finding: &Problem) -> String {
     let mut screen = format!("{} on {}: {}\n", config.resource, node.name, finding.text);
     for step in &finding.advice {
         screen += &format!("  on {}: {}\n", step.host, step.text);
@@ -129,7 +129,7 @@ fn warn_of_old_copies(node: &Node) {
 }
 
 /// Returns the step of the move on this host, if there is a move.
-fn finding(config: &Config, node: &Node) -> Option<Finding> {
+fn finding(config: &Config, node: &Node) -> Option<Problem> {
     let progress = Progress::load(node).ok()??;
     match progress.step {
         Step::Prepared | Step::Back | Step::Resyncing => {

@@ -12,7 +12,7 @@ use repl_base::ui::explain;
 use repl_base::ui::output::{Reader, is_brief, print_styled};
 use repl_base::ui::status::{self, Asked};
 use repl_cluster::admin::feed::{self, Pace};
-use repl_cluster::admin::{AdminError, ExitCode, Judgement};
+use repl_cluster::admin::{AdminError, ExitCode, Health, Judgement};
 use repl_cluster::config::{Config, Node};
 use repl_pacemaker::reporter::ask_all;
 use serde::Serialize;
@@ -198,6 +198,7 @@ fn text(
     let codes = replies
         .iter()
         .flatten()
+        .filter(|report| report.health != Health::Ok)
         .flat_map(|report| report.codes(config));
     Ok(table + &explain::hint_for(&verdict.causes, codes))
 }

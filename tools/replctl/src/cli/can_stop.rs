@@ -12,7 +12,7 @@ use repl_base::nodes::idle::{self, IdleWait};
 use repl_base::nodes::queries::{ask_service, judge};
 use repl_base::ui::output::print;
 use repl_cluster::admin::client::{ClientError, set_findings};
-use repl_cluster::admin::{AdminError, Advice, Code, ExitCode, Finding, Role, Severity, Stopping};
+use repl_cluster::admin::{AdminError, Advice, Code, ExitCode, Problem, Role, Severity, Stopping};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::manager::admin::service::{CallCount, ServiceRequest};
 use repl_pacemaker::reporter::ask_all;
@@ -64,7 +64,10 @@ fn announce(config: &Config, node: &Node) -> bool {
         "if it does not stop after all, tell the others",
         "can-stop --withdraw",
     );
-    let finding = Finding::new(Code::Stopping, Severity::Notice, text, remedy).with_advice([step]);
+    let finding = Problem::notice(Code::Stopping, text)
+        .on(name)
+        .fix(remedy)
+        .with([step]);
     match set_findings(node, SOURCE, &[finding], Some(ANNOUNCED_FOR)) {
         Ok(true) => return true,
         // The others do not count on a node without `repld`.

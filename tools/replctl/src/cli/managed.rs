@@ -30,7 +30,7 @@ enum Aim {
 }
 
 /// The aim of a command with Pacemaker's way to reach it, if Pacemaker manages the node.
-pub(super) struct Advice(Option<(Aim, String)>);
+pub(super) struct Way(Option<(Aim, String)>);
 
 impl Aim {
     fn of(verb: &Verb) -> Option<Self> {
@@ -68,7 +68,7 @@ impl Aim {
     }
 }
 
-impl Advice {
+impl Way {
     /// Looks before the command runs, because that changes the role or the device.
     pub(super) fn for_command(verb: &Verb, file: &Path, name: Option<&str>) -> Self {
         let find = || {

@@ -14,7 +14,7 @@ use repl_cluster::admin::client::{Client, ClientError};
 use repl_cluster::admin::file_system::FileSystem;
 use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::admin::undo::UndoStatus;
-use repl_cluster::admin::{Cause, Event, Status, feed};
+use repl_cluster::admin::{Event, Problem, Status, feed};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::node::history;
 use repl_operate::unapplied::Pending;
@@ -163,7 +163,7 @@ pub(super) struct StatusWithCodes<'a> {
     #[serde(flatten)]
     status: &'a Status,
     codes: Vec<&'static str>,
-    causes: Vec<Cause>,
+    causes: Vec<Problem>,
 }
 
 impl<'a> StatusWithCodes<'a> {

@@ -1,7 +1,7 @@
 //! Renders a card for each node, with its role, its health, any advice, and its host's services.
 
 use maud::{Markup, html};
-use repl_cluster::admin::{Cause, Connection, DiskState, Health, Role, Status};
+use repl_cluster::admin::{Connection, DiskState, Health, Problem, Role, Status};
 use repl_cluster::config::{Node, NodeRole};
 
 use super::{Controls, name, primary, report};
@@ -11,7 +11,7 @@ use crate::facts::{Service, State};
 pub(super) fn part(
     board: &Board,
     infos: &[NodeInfo],
-    causes: &[Cause],
+    causes: &[Problem],
     controls: Option<Controls<'_>>,
 ) -> Markup {
     let seen = primary(infos);
@@ -29,7 +29,7 @@ fn card(
     node: &Node,
     info: &NodeInfo,
     seen: Option<&Status>,
-    causes: &[Cause],
+    causes: &[Problem],
     controls: Option<Controls<'_>>,
 ) -> Markup {
     let own = report(info);
@@ -77,7 +77,7 @@ fn health(info: &NodeInfo) -> &'static str {
 }
 
 /// Renders a node's health reason, its notices, and the state of its volumes.
-fn disk(status: &Status, causes: &[Cause]) -> Markup {
+fn disk(status: &Status, causes: &[Problem]) -> Markup {
     let volumes = &status.volumes;
     let all = volumes.first().map(|first| first.disk_state);
     let all = all.filter(|state| volumes.iter().all(|volume| volume.disk_state == *state));

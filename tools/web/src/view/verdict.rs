@@ -3,7 +3,7 @@
 
 use maud::{Markup, html};
 use repl_base::ui::advice::shown_command;
-use repl_cluster::admin::{Cause, Health, Judgement};
+use repl_cluster::admin::{Health, Judgement, Problem};
 
 use super::history::news;
 use super::text::{self, capitalised, name};
@@ -46,10 +46,10 @@ fn lines(found: &Judgement) -> (&str, &str) {
 }
 
 /// Renders a cause and its steps.
-fn cause(cause: &Cause) -> Markup {
+fn cause(cause: &Problem) -> Markup {
     html! {
         div.cause {
-            p { strong { (name(&cause.text)) } " " span.quiet.word { "[" (cause.code) "]" } }
+            p { strong { (name(&cause.text)) } " " span.quiet.word { "[" (cause.code_name()) "]" } }
             @for step in &cause.advice {
                 p.step { "On " (name(&step.host)) ": " (name(&step.text)) }
                 @if let Some(loses) = &step.loses { p.loses { "This can lose " (name(loses)) } }

@@ -5,12 +5,12 @@
 
 use super::Code;
 use crate::admin::file_system::FileSystem;
-use crate::admin::{Advice, Finding, Severity};
+use crate::admin::{Advice, Problem, Severity};
 use crate::config::{Config, size};
 use crate::host::shell::quoted;
 
-pub(crate) fn sparing(code: Code, severity: Severity, text: &str, remedy: &str) -> Finding {
-    Finding::new(code, severity, text, remedy).sparing()
+pub(crate) fn sparing(code: Code, severity: Severity, text: &str) -> Problem {
+    Problem::new(code, severity, text).sparing()
 }
 
 /// A file system is nearly full. `grown_bytes` is a size that `resize --grow` can give it.
@@ -20,7 +20,7 @@ pub fn volume_full(
     file_system: &FileSystem,
     severity: Severity,
     grown_bytes: Option<u64>,
-) -> Finding {
+) -> Problem {
     let FileSystem {
         volume,
         mount_point,
@@ -52,8 +52,7 @@ pub fn volume_full(
             "or enlarge the volume with replctl resize, and then its file system",
         ),
     };
-    let remedy = "delete unneeded files, or enlarge it with replctl resize";
-    sparing(Code::VolumeFull, severity, &text, remedy).with_advice([delete, grow])
+    sparing(Code::VolumeFull, severity, &text).with([delete, grow])
 }
 
 fn top(config: &Config, node: &str) -> Advice {
@@ -61,17 +60,17 @@ fn top(config: &Config, node: &str) -> Advice {
 }
 
 /// Writes have queued in the network between the Primary `node` and `peer`.
-pub fn slow_link(config: &Config, node: &str, peer: &str) -> Finding {
+pub fn slow_link(config: &Config, node: &str, peer: &str) -> Problem {
     let text = format!(
         "the link from {node} to {peer} is slow: writes queue on it at less than 10 Mbit/s"
     );
     let work = "check that link's speed, its packet loss and its other traffic";
-    sparing(Code::SlowLink, Severity::Degraded, &text, work)
-        .with_advice([top(config, node), Advice::manual(node, work)])
+    sparing(Code::SlowLink, Severity::Degraded, &text)
+        .with([top(config, node), Advice::manual(node, work)])
 }
 
 /// Commits on the Primary `node` wait long for the copy on `awaited`.
-pub fn slow_writes(config: &Config, node: &str, awaited: &str, severity: Severity) -> Finding {
+pub fn slow_writes(config: &Config, node: &str, awaited: &str, severity: Severity) -> Problem {
     let part = if awaited == node {
         "disk"
     } else {
@@ -79,6 +78,6 @@ pub fn slow_writes(config: &Config, node: &str, awaited: &str, severity: Severit
     };
     let text = format!("writes are slow: they wait a second or more for the {part} of {awaited}");
     let work = format!("check the {part}, and the load of the host");
-    sparing(Code::SlowWrites, severity, &text, "run replctl top")
-        .with_advice([top(config, node), Advice::manual(awaited, work)])
+    sparing(Code::SlowWrites, severity, &text)
+        .with([top(config, node), Advice::manual(awaited, work)])
 }

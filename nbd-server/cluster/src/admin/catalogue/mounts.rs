@@ -4,7 +4,7 @@ use super::Code;
 use super::load::sparing;
 use crate::admin::advice::Action;
 use crate::admin::file_system::FileSystem;
-use crate::admin::{Advice, Finding, Severity, repairs};
+use crate::admin::{Advice, Problem, Severity, repairs};
 use crate::config::Config;
 use crate::host::shell::quoted;
 
@@ -17,7 +17,7 @@ pub enum Mounter {
 }
 
 /// A file system has met an error, and refuses all writes until it is mounted again.
-pub fn broken(config: &Config, node: &str, used: &FileSystem, mounter: Mounter) -> Finding {
+pub fn broken(config: &Config, node: &str, used: &FileSystem, mounter: Mounter) -> Problem {
     let text = format!(
         "the file system at {} (volume {}) on {node} has met an error, and is read-only or shut \
          down",
@@ -37,29 +37,28 @@ pub fn broken(config: &Config, node: &str, used: &FileSystem, mounter: Mounter) 
             .map(|[text, line]| Advice::run(node, text, line).doing(Action::AskPacemaker))
             .into(),
     };
-    let remedy = "mount it again, with the steps of replctl status --all";
     // The other hosts have the same file system, so the fault says nothing about this one.
-    sparing(Code::BrokenMount, Severity::Degraded, &text, remedy)
-        .with_advice(steps)
-        .with_advice([cause])
+    sparing(Code::BrokenMount, Severity::Degraded, &text)
+        .with(steps)
+        .with([cause])
 }
 
 /// A file system has been frozen for longer than a snapshot needs.
-pub fn frozen(node: &str, used: &FileSystem) -> Finding {
+pub fn frozen(node: &str, used: &FileSystem) -> Problem {
     let text = format!(
         "the file system at {} (volume {}) on {node} is frozen, so all writes to it wait",
         used.mount_point, used.volume
     );
     let thaw = format!("fsfreeze --unfreeze {}", quoted(&used.mount_point));
     let step = "unless a snapshot or a backup still runs, thaw it";
-    let remedy = format!("{step} with {thaw}");
-    sparing(Code::BrokenMount, Severity::Degraded, &text, &remedy)
-        .with_advice([Advice::run(node, step, thaw)])
+    sparing(Code::BrokenMount, Severity::Degraded, &text).with([Advice::run(node, step, thaw)])
 }
 
 /// The state of a mounted file system is unknown.
-pub fn unseen(node: &str, why: &std::io::Error) -> Finding {
+pub fn unseen(node: &str, why: &std::io::Error) -> Problem {
     let text = format!("{node} cannot see whether its mounted volumes take writes: {why}");
     let remedy = "repair that, or mount the volume on another directory";
-    sparing(Code::BrokenMount, Severity::Degraded, &text, remedy).by_hand(node)
+    sparing(Code::BrokenMount, Severity::Degraded, &text)
+        .on(node)
+        .fix(remedy)
 }

@@ -6,10 +6,10 @@ use std::path::Path;
 use super::Code;
 use super::load::sparing;
 use crate::admin::paths::{PathState, PathStatus};
-use crate::admin::{Finding, Severity};
+use crate::admin::{Problem, Severity};
 
 /// Reports the faulty paths of `node`, apart from those to a peer that answers on no path.
-pub fn findings(node: &str, paths: &[PathStatus]) -> Vec<Finding> {
+pub fn findings(node: &str, paths: &[PathStatus]) -> Vec<Problem> {
     let is_reached = |peer: &str| {
         let mut own = paths.iter().filter(|path| path.peer == peer);
         own.any(|path| path.state != PathState::NoAnswer)
@@ -24,18 +24,20 @@ pub fn findings(node: &str, paths: &[PathStatus]) -> Vec<Finding> {
     let work = "check the cable, the switch, the MTU and the firewall of that network";
     let lost = faulty(true).map(|paths| {
         let text = format!("{node} has lost a path: {paths}");
-        sparing(Code::PathLost, Severity::Degraded, &text, work).by_hand(node)
+        sparing(Code::PathLost, Severity::Degraded, &text)
+            .on(node)
+            .fix(work)
     });
     let untried = faulty(false).map(|paths| {
         let text = format!("a spare path of {node} has never worked: {paths}");
         let remedy = "open that port in the firewall, or remove the address from spare_addresses";
-        Finding::new(Code::NoSparePath, Severity::Notice, text, remedy)
+        Problem::notice(Code::NoSparePath, text).fix(remedy)
     });
     lost.into_iter().chain(untried).collect()
 }
 
 /// Reports the paths of `node` that carry data badly. `paths` has each peer's first path first.
-pub fn poor(node: &str, paths: &[PathStatus]) -> Option<Finding> {
+pub fn poor(node: &str, paths: &[PathStatus]) -> Option<Problem> {
     // A spare network or the only one may be slow by design. Writes that wait are `slow-link`.
     let is_defect = |path: &PathStatus| {
         let mut own = paths.iter().filter(|other| other.peer == path.peer);
@@ -48,9 +50,13 @@ pub fn poor(node: &str, paths: &[PathStatus]) -> Option<Finding> {
     let text = format!("{node} has a bad path: {}", texts.join(", and "));
     let work = "check the cable, the switch, the interfaces and the other traffic of that network";
     if !poor().any(is_defect) {
-        return Some(Finding::new(Code::BadPath, Severity::Notice, text, work));
+        return Some(Problem::notice(Code::BadPath, text).fix(work));
     }
-    Some(sparing(Code::BadPath, Severity::Degraded, &text, work).by_hand(node))
+    Some(
+        sparing(Code::BadPath, Severity::Degraded, &text)
+            .on(node)
+            .fix(work),
+    )
 }
 
 /// The text leaves the error out, because that varies while a cable is dead.
@@ -66,39 +72,34 @@ fn describe(path: &PathStatus) -> String {
 }
 
 /// `peer` has spare addresses, but it is the one that dials, and `node` has none.
-pub fn one_sided(node: &str, peer: &str, config_file: &Path) -> Finding {
+pub fn one_sided(node: &str, peer: &str, config_file: &Path) -> Problem {
     let text = format!("{node} has no spare address, so {peer} has only one path to it");
     let remedy = format!(
         "add spare_addresses under {node} in {}, and run replctl adjust --all",
         config_file.display()
     );
-    Finding::new(Code::NoSparePath, Severity::Notice, text, remedy)
+    Problem::notice(Code::NoSparePath, text).fix(remedy)
 }
 
 /// `peer` runs with a config that lacks a spare address which this node's config gives it.
-pub fn not_configured(peer: &str, address: &str) -> Finding {
+pub fn not_configured(peer: &str, address: &str) -> Problem {
     let text =
         format!("{peer} does not listen at {address}, because it runs with a config that lacks it");
     let remedy =
         "run replctl adjust --all; during protect or its revert, finish that on the other hosts";
-    Finding::new(Code::NoSparePath, Severity::Notice, text, remedy)
+    Problem::notice(Code::NoSparePath, text).fix(remedy)
 }
 
 /// The host lacks one of the node's addresses, but has another one.
-pub fn address_missing(node: &str, address: IpAddr) -> Finding {
+pub fn address_missing(node: &str, address: IpAddr) -> Problem {
     let text = format!("{node} does not have its address {address}");
     let remedy = "check the cable and the settings of that interface";
-    Finding::new(Code::BadAddress, Severity::Notice, text, remedy)
+    Problem::notice(Code::BadAddress, text).fix(remedy)
 }
 
 /// The node cannot listen at one of its spare addresses.
-pub fn not_listening(node: &str, error: impl std::fmt::Display) -> Finding {
-    Finding::new(
-        Code::NoSparePath,
-        Severity::Notice,
-        format!("{node} {error}"),
-        "",
-    )
+pub fn not_listening(node: &str, error: impl std::fmt::Display) -> Problem {
+    Problem::notice(Code::NoSparePath, format!("{node} {error}"))
 }
 
 #[cfg(test)]

@@ -7,19 +7,19 @@ use replicator::undo::driver::{UndoFault, UndoView};
 use super::Code;
 use super::load::sparing;
 use crate::admin::undo::keep_text;
-use crate::admin::{Advice, Finding, Severity};
+use crate::admin::{Advice, Problem, Severity};
 use crate::config::undo::UndoFile;
 use crate::config::{Config, size};
 
 /// Returns the findings about the undo file of `node`.
-pub fn undo_findings(config: &Config, node: &str, file: &UndoFile, view: UndoView) -> Vec<Finding> {
+pub fn undo_findings(config: &Config, node: &str, file: &UndoFile, view: UndoView) -> Vec<Problem> {
     let rings = match view {
         UndoView::Off | UndoView::Starting => return Vec::new(),
         UndoView::Failed(fault) => return vec![failed(config, node, file, fault)],
         UndoView::Saving(rings) => rings,
     };
     let notice =
-        |code, text: String, work: &str| sparing(code, Severity::Notice, &text, work).by_hand(node);
+        |code, text: String, work: &str| sparing(code, Severity::Notice, &text).on(node).fix(work);
     let mut findings = Vec::new();
     if rings.lacks_room {
         let (size, keep) = (size::text(file.bytes), keep_text(file.keep_ms));
@@ -44,7 +44,7 @@ pub fn undo_findings(config: &Config, node: &str, file: &UndoFile, view: UndoVie
 }
 
 /// A start has kept the earlier undo settings, `file`, because the config's would destroy points.
-pub fn undo_kept(config: &Config, node: &str, file: &UndoFile) -> Finding {
+pub fn undo_kept(config: &Config, node: &str, file: &UndoFile) -> Problem {
     let text = format!(
         "{node} keeps its undo file {} with {} and keep = \"{}\", because the settings in its \
          config would destroy points",
@@ -52,9 +52,7 @@ pub fn undo_kept(config: &Config, node: &str, file: &UndoFile) -> Finding {
         size::text(file.bytes),
         keep_text(file.keep_ms)
     );
-    let remedy =
-        format!("restore the settings, or run replctl adjust on {node} and confirm the loss");
-    sparing(Code::UndoKept, Severity::Notice, &text, &remedy).with_advice([
+    sparing(Code::UndoKept, Severity::Notice, &text).with([
         Advice::manual(
             node,
             "to keep the points, restore the undo settings in the config",
@@ -64,14 +62,13 @@ pub fn undo_kept(config: &Config, node: &str, file: &UndoFile) -> Finding {
     ])
 }
 
-fn failed(config: &Config, node: &str, file: &UndoFile, fault: UndoFault) -> Finding {
+fn failed(config: &Config, node: &str, file: &UndoFile, fault: UndoFault) -> Problem {
     let (cause, work) = explain_undo_fault(fault);
     let text = format!(
         "{node} has no undo points, because it gave up {}: {cause}",
         file.path.display()
     );
-    let remedy = format!("{work}, then run replctl adjust on {node}");
-    sparing(Code::UndoFailed, Severity::Degraded, &text, &remedy).with_advice([
+    sparing(Code::UndoFailed, Severity::Degraded, &text).with([
         Advice::manual(node, work),
         Advice::replctl(config, node, "create a new undo file", "adjust"),
     ])
@@ -155,7 +152,7 @@ mod tests {
             let found = Vec::from_iter(
                 found
                     .iter()
-                    .map(|f| (f.code(), f.severity, f.spares_service)),
+                    .map(|f| (Some(f.code), f.severity, f.spares_service)),
             );
             assert_eq!(found, [(Some(code), severity, true)]);
         }

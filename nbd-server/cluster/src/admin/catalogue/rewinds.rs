@@ -1,7 +1,7 @@
 //! The finding for an unfinished rewind.
 
 use super::Code;
-use crate::admin::{Advice, Finding, Severity, WriteLeaseStatus};
+use crate::admin::{Advice, Problem, WriteLeaseStatus};
 use crate::config::Config;
 
 /// Returns the finding if one of the leases belongs to a rewind. Without a Primary it has no
@@ -12,7 +12,7 @@ pub fn unfinished(
     leases: &[WriteLeaseStatus],
     primary: Option<&str>,
     nodes: &[(&str, &[WriteLeaseStatus])],
-) -> Option<Finding> {
+) -> Option<Problem> {
     let locks = leases.iter().filter(|lease| lease.rewinding);
     let owner = locks
         .clone()
@@ -29,14 +29,7 @@ pub fn unfinished(
         .map(|(name, own)| (*name, can_finish(leases, own)));
     let is_stuck = primary.is_some_and(|host| answers.clone().any(|a| a == (host, Some(false))));
     let able = answers.find_map(|(name, answer)| answer?.then_some(name));
-    let remedy = match primary.unwrap_or("the next Primary") {
-        host if is_stuck => format!(
-            "if it was interrupted, run replctl status --all, because {host} lacks the data to finish it"
-        ),
-        host => format!(
-            "if it was interrupted, run replctl rewind --finish or replctl rewind --abandon on {host}"
-        ),
-    };
+    let later = "if it was interrupted, run replctl rewind --finish or replctl rewind --abandon on the next Primary";
     let steps = |host| {
         let step = |text, arguments| {
             Advice::replctl(config, host, text, arguments).confirmed(&config.resource)
@@ -63,13 +56,9 @@ pub fn unfinished(
         let loss = format!("the file systems, if {host} lacks the mark from before the rewind");
         [finish, abandon.losing(loss)]
     };
-    let finding = Finding::new(Code::Rewinding, Severity::Degraded, text, remedy);
+    let finding = Problem::warning(Code::Rewinding, text).fix(primary.map_or(later, |_| ""));
     // The lock is the same on all nodes, so it makes none of them a worse choice.
-    Some(
-        finding
-            .with_advice(primary.into_iter().flat_map(steps))
-            .sparing(),
-    )
+    Some(finding.with(primary.into_iter().flat_map(steps)).sparing())
 }
 
 /// Returns whether a node that reports the leases `own` can finish the rewind in `leases`.

@@ -156,7 +156,7 @@ fn each_code_of_a_report_is_listed_once_and_a_conflict_hides_the_other_states() 
     let config = Config::parse("r.toml".as_ref(), NODE).unwrap();
     let mut report = crate::fixtures::example();
     report.quorum = Some(false);
-    let finding = |code| Finding::new(code, crate::admin::Severity::Degraded, "", "");
+    let finding = |code| crate::admin::Problem::warning(code, "");
     report.findings = vec![finding(Code::DiskFull), finding(Code::DiskFull)];
     report.unlisted_nodes.push(crate::admin::UnlistedNode {
         name: "d".into(),
@@ -219,7 +219,7 @@ fn only_a_fault_that_leaves_the_service_usable_is_marked_so() {
         ),
     ] {
         assert_eq!(
-            (finding.code(), finding.bounded().spares_service),
+            (Some(finding.code), finding.bounded().spares_service),
             (Some(code), spares_service)
         );
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::admin::problem::Problem;
+use crate::admin::Problem;
 use crate::admin::{Advice, Code};
 use crate::host::packages::how_to_install;
 

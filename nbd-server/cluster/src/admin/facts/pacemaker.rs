@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::needs::Need;
-use crate::admin::{Advice, Finding, LINE_BYTES_MAX};
+use crate::admin::{Advice, LINE_BYTES_MAX, Problem};
 use crate::host::unix;
 
 /// The time that Pacemaker's tools get for one view.
@@ -90,7 +90,7 @@ pub struct View {
     pub end_of_wait: Option<String>,
     /// The faults on the reporting host that the scheduler cannot see. Only the unit looks for them.
     #[serde(default)]
-    pub risks: Option<Vec<Finding>>,
+    pub risks: Option<Vec<Problem>>,
 }
 
 /// The state of the service after a host has shut down.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::needs::Equipment;
 use super::pacemaker::{NoView, View};
 use super::{Facts, Topic};
-use crate::admin::Finding;
+use crate::admin::Problem;
 use crate::admin::hardware::HardwareAddress;
 use crate::admin::remount::{LastMounts, Remount};
 use crate::admin::room::Outgrown;
@@ -32,7 +32,7 @@ pub(crate) const SUPERVISOR: Topic<Option<Supervisor>> = Topic::new("supervisor"
 /// Empty while `auto-failover` does not run.
 pub(crate) const FOOTPRINT: Topic<FilesReport> = Topic::new("footprint", "local files", 0);
 /// Empty while `auto-failover` does not run.
-pub(crate) const OFFER: Topic<Vec<Finding>> = Topic::new("offer", "ports and trunks", 0);
+pub(crate) const OFFER: Topic<Vec<Problem>> = Topic::new("offer", "ports and trunks", 0);
 /// Empty while `auto-failover` does not run.
 pub const HARDWARE: Topic<Vec<HardwareAddress>> = Topic::new("hardware", "interfaces", 0);
 /// The units that `repld` would lack after a boot.
@@ -41,7 +41,7 @@ pub const NOT_ENABLED: Topic<Vec<String>> = Topic::new("not-enabled", "enabled u
 pub(crate) const PACEMAKER: Topic<bool> = Topic::new("pacemaker", "cluster managers", 30);
 pub(crate) const PACEMAKER_VIEW: Topic<View> = Topic::new("pacemaker-view", "resources", 10);
 /// [`View::risks`] of the last view.
-pub(crate) const RISKS: Topic<Vec<Finding>> = Topic::new("risks", "resources", 10);
+pub(crate) const RISKS: Topic<Vec<Problem>> = Topic::new("risks", "resources", 10);
 pub(crate) const EQUIPMENT: Topic<Equipment> = Topic::new("equipment", "programs", 30);
 /// The settings and crontabs that the service uses.
 pub(crate) const FILES: Topic<Entries> = Topic::new("files", "local files", 30);

@@ -5,24 +5,23 @@ mod links;
 mod rewind;
 mod votes;
 
+use crate::admin::Problem;
 use replicator::status::ailment::Ailment;
 
 use super::cluster_view::{ClusterView, Service, ailment, followed, outsider};
 use super::harm::Harm;
 use super::redundancy::{Redundancy, Standing};
-use super::{Cause, Urgency, outage, pacemaker, plan};
+use super::{Urgency, outage, pacemaker, plan};
 use crate::admin::admitted::has_second_copy;
 use crate::admin::primary::primary_among;
-use crate::admin::{
-    Advice, Code, Finding, Health, Membership, PeerStatus, Role, Severity, Status, repairs,
-};
+use crate::admin::{Advice, Code, Health, Membership, PeerStatus, Role, Severity, Status, repairs};
 use crate::config::{Node, NodeRole};
 use crate::manager::admin::inventory::awaits_protect;
 use crate::manager::verdict::interruption;
 use crate::manager::verdict::orders;
 
 /// Returns the causes, the most urgent first. A node that is not `ok` always leads to one.
-pub(super) fn find(cluster: &ClusterView<'_>, redundancy: Option<&Redundancy<'_>>) -> Vec<Cause> {
+pub(super) fn find(cluster: &ClusterView<'_>, redundancy: Option<&Redundancy<'_>>) -> Vec<Problem> {
     let mut causes = of_nodes(cluster, redundancy);
     if cluster.has_pacemaker() == Some(true) {
         for cause in &mut causes {
@@ -36,11 +35,11 @@ pub(super) fn find(cluster: &ClusterView<'_>, redundancy: Option<&Redundancy<'_>
     causes
 }
 
-fn of_nodes(cluster: &ClusterView<'_>, redundancy: Option<&Redundancy<'_>>) -> Vec<Cause> {
+fn of_nodes(cluster: &ClusterView<'_>, redundancy: Option<&Redundancy<'_>>) -> Vec<Problem> {
     // Any other repair would be undone on the side that is given up.
     if let Service::Split(one, other) = cluster.service() {
         let text = format!("each write to {one} or {other} is missing on the other one");
-        let cause = Cause::new(Code::SplitBrain, None, Urgency::First, text);
+        let cause = Problem::cause(Code::SplitBrain, None, Urgency::First, text);
         return vec![cause.with(repairs::end_split(cluster.config, one, other))];
     }
     // Any other repair would put the service on the volumes again, whose data is old.
@@ -89,7 +88,7 @@ fn of_nodes(cluster: &ClusterView<'_>, redundancy: Option<&Redundancy<'_>>) -> V
     for found in &cluster.differences {
         // The Primary repeats some of these as its own findings.
         if causes.iter().all(|cause| cause.text != found.text) {
-            causes.push(found.clone().with_steps());
+            causes.push(found.clone());
         }
     }
     for report in cluster.reports() {
@@ -115,7 +114,7 @@ fn is_started_by_move(cluster: &ClusterView<'_>) -> bool {
 
 /// Whether a move from DRBD explains the cause. Its own steps start and admit the other nodes; the
 /// usual repairs would overwrite the copies that are the way back.
-fn is_part_of_move(cluster: &ClusterView<'_>, cause: &Cause) -> bool {
+fn is_part_of_move(cluster: &ClusterView<'_>, cause: &Problem) -> bool {
     let is_awaited = |name: &str| {
         let is_member = |peer: &PeerStatus| peer.membership == Some(Membership::Member);
         !cluster.is_witness(name) && cluster.is_away(name) && !cluster.views(name).any(is_member)
@@ -132,9 +131,9 @@ pub(super) const EFFECTS_OF_PROTECT: [Code; 4] = [
     Code::UnusedEdit,
 ];
 
-pub(super) fn unfinished_protect(report: &Status) -> Option<&Finding> {
+pub(super) fn unfinished_protect(report: &Status) -> Option<&Problem> {
     report.findings.iter().find(|finding| {
-        finding.code() == Some(Code::Unprotected)
+        finding.is(Code::Unprotected)
             && !finding.spares_service
             && has_step_on(report, &finding.advice)
     })
@@ -145,7 +144,7 @@ fn has_step_on(report: &Status, advice: &[Advice]) -> bool {
 }
 
 /// Whether an unfinished `replctl protect` on the host of `report` explains the cause.
-fn is_part_of_protect(report: &Status, cause: &Cause) -> bool {
+fn is_part_of_protect(report: &Status, cause: &Problem) -> bool {
     let is_effect = EFFECTS_OF_PROTECT.iter().any(|code| cause.is(*code));
     unfinished_protect(report).is_some_and(|unfinished| match cause.is(Code::Unprotected) {
         // The Primary also reports a standby that is not set up.
@@ -166,36 +165,37 @@ fn has_one_copy(cluster: &ClusterView<'_>, primary: &str) -> bool {
 }
 
 /// A fault of which only the node's text is known.
-fn in_own_words(node: &Node, reason: &str) -> Cause {
+fn in_own_words(node: &Node, reason: &str) -> Problem {
     let text = format!("{} reports: {reason}", node.name);
-    Cause::new(Code::NodeFault, Some(&node.name), Urgency::Fault, text).with([repairs::log(node)])
+    Problem::cause(Code::NodeFault, Some(&node.name), Urgency::Fault, text)
+        .with([repairs::log(node)])
 }
 
-fn of_findings(cluster: &ClusterView<'_>, report: &Status) -> Vec<Cause> {
+fn of_findings(cluster: &ClusterView<'_>, report: &Status) -> Vec<Problem> {
     let name = report.node.as_str();
     let has_rift = ailment(report) == Some(Ailment::OtherHistory);
     let mut others = cluster.reports().filter(|other| other.node != name);
     let is_unprotected = others.any(|other| awaits_protect(other, name));
-    let cause = |finding: &Finding| {
-        let urgency = match (finding.code(), finding.severity) {
+    let cause = |finding: &Problem| {
+        let urgency = match (finding.code, finding.severity) {
             // The cause for the link says more.
-            (Some(Code::Standalone), _) if finding.advice.is_empty() => return None,
+            (Code::Standalone, _) => return None,
             // An order or a rewind is one cause for the whole cluster.
-            (Some(Code::Maintenance | Code::ServiceStopped | Code::Rewinding), _) => return None,
+            (Code::Maintenance | Code::ServiceStopped | Code::Rewinding, _) => return None,
             // A node must not be promoted with the history that it is about to give up.
-            (Some(Code::NoAutoFailover), _) if has_rift && is_outside(cluster, name) => {
+            (Code::NoAutoFailover, _) if has_rift && is_outside(cluster, name) => {
                 return None;
             }
             // `replctl protect` starts it, after the checks that this advice would skip.
-            (Some(Code::NoAutoFailover), _) if is_unprotected => return None,
-            (Some(Code::NoAutoFailover), Severity::Notice) => Urgency::Notice,
+            (Code::NoAutoFailover, _) if is_unprotected => return None,
+            (Code::NoAutoFailover, Severity::Notice) => Urgency::Notice,
             // The operator has to read this before any advice that restarts something.
-            (Some(Code::ServiceSilenced), _) => Urgency::First,
+            (Code::ServiceSilenced, _) => Urgency::First,
             (_, Severity::Notice) => return None,
             (_, Severity::Down) => Urgency::Absence,
             (_, Severity::Degraded) => Urgency::Fault,
         };
-        let mut cause = Cause::rated(name, finding, Harm::of(finding)).with_steps();
+        let mut cause = finding.rated(name, Harm::of(finding));
         cause.urgency = urgency;
         Some(cause)
     };
@@ -214,10 +214,10 @@ fn of_state(
     primary: Option<&str>,
     node: &Node,
     report: &Status,
-) -> Option<Cause> {
+) -> Option<Problem> {
     let (config, name) = (cluster.config, node.name.as_str());
     let text = format!("{name}: {}", report.state_headline());
-    let cause = |code, urgency| Cause::new(code, Some(name), urgency, &text);
+    let cause = |code, urgency| Problem::cause(code, Some(name), urgency, &text);
     let manual = |text| Advice::manual(name, text);
     Some(match ailment(report)? {
         Ailment::Failed | Ailment::DisksHang
@@ -240,7 +240,7 @@ fn of_state(
                 "{name} has acknowledged writes that the Primary lacks, because a witness or a \
                  host was restored from an old copy; its disks are sound"
             );
-            Cause::new(Code::Conflict, Some(name), Urgency::First, text)
+            Problem::cause(Code::Conflict, Some(name), Urgency::First, text)
                 .with(repairs::end_conflict(config, name, primary))
         }
         Ailment::ForeignStores => {
@@ -309,7 +309,7 @@ fn lacks_volumes(cluster: &ClusterView<'_>, primary: &str, name: &str) -> bool {
 }
 
 /// The cause for a node that runs, but takes no part in the resource.
-fn of_membership(cluster: &ClusterView<'_>, primary: Option<&str>, node: &Node) -> Option<Cause> {
+fn of_membership(cluster: &ClusterView<'_>, primary: Option<&str>, node: &Node) -> Option<Problem> {
     let (config, name) = (cluster.config, node.name.as_str());
     let own = cluster.report(name).and_then(ailment);
     let (why, other) = match primary.filter(|primary| *primary != name) {
@@ -344,7 +344,7 @@ fn of_membership(cluster: &ClusterView<'_>, primary: Option<&str>, node: &Node) 
             "{name} has not been admitted; admit a second data node first, or every write would \
              need {name}"
         );
-        return Some(Cause::new(
+        return Some(Problem::cause(
             Code::NotAdmitted,
             Some(name),
             Urgency::Passing,
@@ -377,7 +377,7 @@ fn of_membership(cluster: &ClusterView<'_>, primary: Option<&str>, node: &Node) 
     };
     if withholds && cluster.names().any(is_out) {
         let text = format!("{name} withholds its vote from the old history; it rejoins last");
-        return Some(Cause::new(code, Some(name), Urgency::Passing, text));
+        return Some(Problem::cause(code, Some(name), Urgency::Passing, text));
     }
     let is_harmless = matches!(why, Ailment::NotAdmitted | Ailment::Dropped);
     let advice = match (why, primary) {
@@ -421,14 +421,14 @@ fn of_membership(cluster: &ClusterView<'_>, primary: Option<&str>, node: &Node) 
     } else {
         Urgency::Fault
     };
-    Some(Cause::new(code, Some(name), urgency, text).with(advice))
+    Some(Problem::cause(code, Some(name), urgency, text).with(advice))
 }
 
 fn of_fence(
     cluster: &ClusterView<'_>,
     redundancy: Option<&Redundancy<'_>>,
     name: &str,
-) -> Option<Cause> {
+) -> Option<Problem> {
     let own = || Some(cluster.report(name)?.fenced == Some(true));
     let seen = redundancy.and_then(|redundancy| redundancy.standing(name));
     if !seen.map(|node| node.is_fenced).or_else(own)? {
@@ -448,7 +448,7 @@ fn of_fence(
     });
     let text = format!("{name} is fenced, so it cannot be promoted");
     Some(
-        Cause::new(Code::Fenced, Some(name), Urgency::Fault, text)
+        Problem::cause(Code::Fenced, Some(name), Urgency::Fault, text)
             .with(first)
             .with(step),
     )
@@ -458,8 +458,8 @@ fn of_fence(
 fn seen_by_primary(
     cluster: &ClusterView<'_>,
     redundancy: &Redundancy<'_>,
-    known: &[Cause],
-) -> Vec<Cause> {
+    known: &[Problem],
+) -> Vec<Problem> {
     let (config, primary) = (cluster.config, redundancy.primary);
     let Some(report) = cluster.report(primary) else {
         return Vec::new();
@@ -468,7 +468,7 @@ fn seen_by_primary(
     // The causes for links explain a node that does not answer.
     let answers = |node: &&Standing<'_>| node.is_connected && cluster.silence(node.name).is_none();
     for node in redundancy.others.iter().filter(answers) {
-        let explains = |c: &Cause| c.is_of(node.name) && c.urgency != Urgency::Notice;
+        let explains = |c: &Problem| c.is_of(node.name) && c.urgency != Urgency::Notice;
         if let Some(fault) = node.fault.filter(|_| !known.iter().any(explains)) {
             let step = match cluster.is_complete() {
                 true => repairs::wait(node.name),
@@ -476,14 +476,15 @@ fn seen_by_primary(
             };
             let text = format!("{} is {fault}", node.name);
             causes.push(
-                Cause::new(Code::Outdated, Some(node.name), Urgency::Passing, text).with([step]),
+                Problem::cause(Code::Outdated, Some(node.name), Urgency::Passing, text)
+                    .with([step]),
             );
         }
     }
     for node in &report.unlisted_nodes {
         let name = &node.name;
         let text = format!("{name} still counts, but is missing from the config file of {primary}");
-        let cause = Cause::new(Code::NotInConfig, Some(primary), Urgency::Fault, text);
+        let cause = Problem::cause(Code::NotInConfig, Some(primary), Urgency::Fault, text);
         causes.push(cause.with(repairs::list_again(config, primary, name)));
     }
     causes

@@ -1,11 +1,12 @@
 //! The replies of all nodes, and the facts that follow directly from them.
 
+use crate::admin::Problem;
 use quorum::{Presence, Quorum, Rules, Seat};
 use replicator::status::ailment::Ailment;
 
+use super::Reply;
 use super::pacemaker_view::Pacemaker;
 use super::rules::{self, Host};
-use super::{Cause, Reply};
 use crate::admin::facts::topics::PACEMAKER;
 use crate::admin::primary::{primary_among, serves};
 use crate::admin::{
@@ -46,7 +47,7 @@ impl<'a> Service<'a> {
 pub(crate) struct ClusterView<'a> {
     pub(crate) config: &'a Config,
     replies: Vec<(&'a Node, Reply<'a>)>,
-    pub(crate) differences: Vec<Cause>,
+    pub(crate) differences: Vec<Problem>,
     pub(crate) pacemaker: Pacemaker,
 }
 
@@ -188,7 +189,7 @@ impl<'a> ClusterView<'a> {
             && report
                 .findings
                 .iter()
-                .any(|f| f.code() == Some(Code::NoAutoFailover) && f.severity != Severity::Notice);
+                .any(|f| f.is(Code::NoAutoFailover) && f.severity != Severity::Notice);
         // A Primary that is not set up for the service keeps it from starting on the other hosts.
         let mut own = self.differences.iter().filter(|found| found.is_of(name));
         let is_in_the_way = own.any(|found| found.is(Code::Unprotected)) && serves(report);

@@ -3,55 +3,49 @@
 
 use super::cluster_view::{ClusterView, is_connected};
 use super::harm::Harm;
-use super::{Cause, Urgency};
-use crate::admin::{Code, DiskState, Finding, Health, Membership, PeerStatus, Replication, Status};
+use crate::admin::Problem;
+use crate::admin::{Code, DiskState, Health, Membership, PeerStatus, Replication, Status};
 use crate::manager::admin::inventory::awaits_protect;
 use crate::manager::admin::placement::Fitness;
 
-/// Returns the cause that keeps the service from the node `name`. `state` follows "NODE is".
-fn flaw(name: &str, harm: Harm, state: &str, text: String) -> Cause {
-    let cause = Cause::new(Code::NodeFault, Some(name), Urgency::Fault, text);
-    Cause {
-        harm,
-        state: state.to_owned(),
-        ..cause
-    }
+/// A few words that follow "NODE is", and the problem that keeps the service from that node.
+pub(crate) type Flaw = (String, Problem);
+
+fn flaw(name: &str, harm: Harm, state: &str, text: String) -> Flaw {
+    (
+        state.to_owned(),
+        Problem::warning(Code::NodeFault, text).rated(name, harm),
+    )
 }
 
-fn of_finding(name: &str, finding: &Finding) -> Cause {
-    let harm = Harm::of(finding);
-    let state = match harm {
-        Harm::Untested => "still testing its access to the provider",
-        Harm::NoRoute => "without access to the provider",
-        _ if finding.code() == Some(Code::NoAutoFailover) => "not running auto-failover",
-        _ => &format!("unfit to serve ({})", finding.code),
+fn of_finding(name: &str, finding: &Problem) -> Flaw {
+    let mut problem = finding.rated(name, Harm::of(finding));
+    let state = match problem.harm {
+        Harm::NoRoute => return ("without access to the provider".to_owned(), problem),
+        Harm::Untested => "still testing its access to the provider".to_owned(),
+        _ if finding.is(Code::NoAutoFailover) => "not running auto-failover".to_owned(),
+        _ => format!("unfit to serve ({})", finding.code_name()),
     };
-    let text = match harm {
-        Harm::NoRoute => finding.to_string(),
-        _ => format!("{name} is {state}: {finding}"),
-    };
-    Cause {
-        code: finding.code.clone(),
-        ..flaw(name, harm, state, text)
-    }
+    problem.text = format!("{name} is {state}: {}", finding.text);
+    (state, problem)
 }
 
 /// Returns the findings that would keep the service from running on a node, or a witness from
 /// voting.
-pub(super) fn grave_findings(report: &Status) -> impl Iterator<Item = &Finding> {
+pub(super) fn grave_findings(report: &Status) -> impl Iterator<Item = &Problem> {
     report
         .findings
         .iter()
         .filter(|finding| Harm::of(finding).is_grave())
 }
 
-/// Returns all that counts against a node with a good copy as the next host of the service. Each text
-/// includes the remedy. Some flaws show only beside the report of the Primary.
+/// Returns all that counts against a node with a good copy as the next host of the service. Some flaws
+/// show only beside the report of the Primary.
 pub(crate) fn flaws(
     cluster: &ClusterView<'_>,
     report: &Status,
     primary: Option<&Status>,
-) -> impl Iterator<Item = Cause> + use<> {
+) -> impl Iterator<Item = Flaw> + use<> {
     const NOT_SET_UP: &str = "not set up for the service";
     let (name, mut flaws) = (&report.node, Vec::new());
     if let Some(primary) = primary {
@@ -60,7 +54,7 @@ pub(crate) fn flaws(
                 Harm::OneWay | Harm::WayBack | Harm::NoData => "on another release of the database",
                 _ => NOT_SET_UP,
             };
-            flaws.push(flaw(name, found.harm, state, found.finding().to_string()));
+            flaws.push((state.to_owned(), found.clone()));
         }
         // The Primary repeats this result for callers that lack the facts.
         if awaits_protect(primary, name) {
@@ -117,11 +111,11 @@ fn lost_networks(report: &Status) -> &[String] {
 pub fn is_ready(report: &Status) -> bool {
     let is_broken = |state| matches!(state, DiskState::Failed | DiskState::Inconsistent);
     // The other findings repeat the state of `auto-failover`, or follow from a lost Primary.
-    let is_about_host = |finding: &Finding| {
+    let is_about_host = |finding: &Problem| {
         Harm::of(finding) == Harm::HostFault
             && !matches!(
-                finding.code(),
-                Some(Code::ServiceDown | Code::Unprotected | Code::MountWaits)
+                finding.code,
+                Code::ServiceDown | Code::Unprotected | Code::MountWaits
             )
     };
     report.quorum == Some(true)

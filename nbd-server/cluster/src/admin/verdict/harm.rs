@@ -1,6 +1,7 @@
 //! The one table of the findings that each verb accepts. `docs/reference/service.md` has it in words.
 
-use crate::admin::{Code, Finding, Severity};
+use crate::admin::Problem;
+use crate::admin::{Code, Severity};
 
 /// The effect of a finding on the service, if its host has to run that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,18 +102,18 @@ impl Harm {
 
     /// Rates a finding that a node reports about itself. An unknown code counts as a fault of the
     /// host unless it is marked as harmless, so a new code needs no change here.
-    pub(crate) fn of(finding: &Finding) -> Self {
-        match (finding.code(), finding.severity) {
+    pub(crate) fn of(finding: &Problem) -> Self {
+        match (finding.code, finding.severity) {
             // The grace period delays only the alert.
-            (Some(Code::NoAutoFailover), _) => Self::NoStart,
-            (Some(Code::NoProviderAccess), Severity::Notice) => Self::Untested,
-            (Some(Code::NoProviderAccess), _) => Self::NoRoute,
+            (Code::NoAutoFailover, _) => Self::NoStart,
+            (Code::NoProviderAccess, Severity::Notice) => Self::Untested,
+            (Code::NoProviderAccess, _) => Self::NoRoute,
             (_, Severity::Notice) => Self::Unknown,
-            (Some(Code::NoNetwork), _) => Self::NoNetwork,
+            (Code::NoNetwork, _) => Self::NoNetwork,
             _ if finding.spares_service => Self::Aside,
-            (Some(Code::CertificateEnds | Code::NotInConfig | Code::NoRestart), _) => Self::Aside,
-            (Some(Code::ServiceUnfit | Code::Maintenance), _) => Self::NoStart,
-            (Some(Code::ServiceFailed), _) => Self::FailedBefore,
+            (Code::CertificateEnds | Code::NotInConfig | Code::NoRestart, _) => Self::Aside,
+            (Code::ServiceUnfit | Code::Maintenance, _) => Self::NoStart,
+            (Code::ServiceFailed, _) => Self::FailedBefore,
             _ => Self::HostFault,
         }
     }

@@ -1,11 +1,11 @@
 //! Chooses the notices to show beside the causes. A node words a notice without regard to the rest of
 //! the cluster, so its advice can contradict the verdict's.
 
-use super::Cause;
 use super::causes::{EFFECTS_OF_PROTECT, unfinished_protect};
-use super::texts::{NO_PRIMARY, Notice};
+use crate::admin::Problem;
 use crate::admin::facts::topics::PACEMAKER;
-use crate::admin::{Code, Finding, Severity, Status};
+use crate::admin::finding::NO_PRIMARY;
+use crate::admin::{Code, Severity, Status};
 
 const NOT_PROMOTED: &str =
     "nobody serves: Pacemaker has promoted no node; replctl status --all says why";
@@ -13,34 +13,33 @@ const NOT_PROMOTED: &str =
 impl Status {
     /// The parts of the notice on which the verdict, with these `causes`, has not decided.
     #[must_use]
-    pub fn notices_beside(&self, causes: &[Cause]) -> Vec<String> {
-        let whole = self.without_findings(&self.notice);
+    pub fn notices_beside(&self, causes: &[Problem]) -> Vec<String> {
         let is_managed = self.fact(&PACEMAKER) == Some(true);
         let has_cause = causes.iter().any(|cause| cause.is(Code::NoPrimary));
-        let parts = Notice::all_in(&whole)
-            .into_iter()
-            .map(|notice| match notice {
-                Notice::NoPrimary if has_cause => "",
-                Notice::NoPrimary if is_managed => NOT_PROMOTED,
-                Notice::NoPrimary => NO_PRIMARY,
-                Notice::Other(text) => text,
-            });
-        let own = Vec::from_iter(parts.filter(|text| !text.is_empty())).join("; ");
+        let lacks_primary = self.diagnosis.as_ref().is_some_and(|it| it.lacks_primary);
+        let outage = (lacks_primary && !has_cause).then_some(if is_managed {
+            NOT_PROMOTED
+        } else {
+            NO_PRIMARY
+        });
         // A missing `auto-failover` is a cause wherever its start is the right advice.
         let is_decided = |code| {
             code == Code::NoAutoFailover
                 || EFFECTS_OF_PROTECT.contains(&code) && unfinished_protect(self).is_some()
         };
-        let findings = self.findings.iter().filter(|finding| {
-            finding.severity == Severity::Notice && !finding.code().is_some_and(is_decided)
-        });
+        let findings = self
+            .findings
+            .iter()
+            .filter(|finding| finding.severity == Severity::Notice && !is_decided(finding.code));
         // The Primary repeats some causes as its own findings.
         let findings = findings.filter(|own| {
-            let is_same = |cause: &Cause| (&cause.code, &cause.text) == (&own.code, &own.text);
+            let is_same = |cause: &Problem| (&cause.code, &cause.text) == (&own.code, &own.text);
             !causes.iter().any(is_same)
         });
-        std::iter::once(own)
-            .chain(findings.map(Finding::to_string))
+        [outage.unwrap_or_default(), self.own_texts().1]
+            .map(str::to_owned)
+            .into_iter()
+            .chain(findings.map(Problem::to_string))
             .filter(|text| !text.is_empty())
             .collect()
     }
@@ -56,25 +55,27 @@ mod tests {
     #[test]
     fn no_notice_advises_against_the_verdict() {
         let mut status = example();
-        status.notice = format!("{NO_PRIMARY}; expires");
+        status.notice = "expires".into();
+        status.diagnosis.get_or_insert_default().lacks_primary = true;
         let notices = [Code::NoAutoFailover, Code::NoSparePath, Code::BadAddress]
-            .map(|code| Finding::new(code, Severity::Notice, code.name(), "act"));
+            .map(|code| Problem::notice(code, code.name()).fix("act"));
         let mut report = Status::merge(status.clone(), notices.into());
         assert_eq!(
             report.notices_beside(&[]),
             [
-                status.notice.as_str(),
-                "no-spare-path; act",
-                "bad-address; act"
+                NO_PRIMARY,
+                "expires",
+                "no-spare-path: act",
+                "bad-address: act"
             ]
         );
-        let unfinished = Finding::new(Code::Unprotected, Severity::Degraded, "killed", "finish");
+        let unfinished = Problem::warning(Code::Unprotected, "killed").fix("finish");
         let step = Advice::manual(&status.node, "finish");
-        report.findings.push(unfinished.with_advice([step]));
-        let outage = Cause::new(Code::NoPrimary, None, Urgency::First, "wait");
+        report.findings.push(unfinished.with([step]));
+        let outage = Problem::cause(Code::NoPrimary, None, Urgency::First, "wait");
         assert_eq!(
             report.notices_beside(&[outage]),
-            ["expires", "bad-address; act"]
+            ["expires", "bad-address: act"]
         );
     }
 }

@@ -1,11 +1,12 @@
 //! Explains why no node serves, and finds the nodes that could.
 
+use crate::admin::Problem;
 use replicator::status::ailment::Ailment;
 
 use super::cluster_view::{ClusterView, Service, ailment, is_connected};
 use super::fitness::flaws;
 use super::words::{after, are, list};
-use super::{Cause, Urgency, pair};
+use super::{Urgency, pair};
 use crate::admin::last_host::LastHost;
 use crate::admin::quorums::quorum_of;
 use crate::admin::{
@@ -83,7 +84,7 @@ pub(super) fn heirs<'a>(cluster: &ClusterView<'a>) -> impl Iterator<Item = &'a S
     let is_automatic =
         cluster.config.failover.is_some() && !is_new(cluster) && !cluster.in_maintenance();
     candidates(cluster).filter(move |report| {
-        is_automatic && !flaws(cluster, report, None).any(|flaw| flaw.harm.is_grave())
+        is_automatic && !flaws(cluster, report, None).any(|(_, flaw)| flaw.harm.is_grave())
     })
 }
 
@@ -120,7 +121,7 @@ pub(super) fn unseen_promoted<'a>(cluster: &'a ClusterView<'_>) -> Option<&'a st
 }
 
 /// Returns the reason why nobody serves, in a few words.
-pub(super) fn why(cluster: &ClusterView<'_>, causes: &[Cause]) -> String {
+pub(super) fn why(cluster: &ClusterView<'_>, causes: &[Problem]) -> String {
     let state = |name| (name, cluster.absence(name).to_owned());
     let away = Vec::from_iter(cluster.away().into_iter().map(state));
     let down = after(": ", &list(&away));
@@ -128,7 +129,10 @@ pub(super) fn why(cluster: &ClusterView<'_>, causes: &[Cause]) -> String {
         let (name, has_quorum) = (&primary.node, primary.quorum != Some(false));
         let own = causes.iter().find(|c| c.is_of(name));
         return match own.filter(|_| has_quorum) {
-            Some(cause) => format!("{name} is Primary, but cannot serve ({})", cause.code),
+            Some(cause) => format!(
+                "{name} is Primary, but cannot serve ({})",
+                cause.code_name()
+            ),
             None => format!("{name} is Primary, but cannot serve without quorum{down}"),
         };
     }
@@ -154,7 +158,7 @@ pub(super) fn why(cluster: &ClusterView<'_>, causes: &[Cause]) -> String {
 
 /// Returns the cause for the missing Primary if the plan has no host, given the causes of the single
 /// nodes.
-pub(super) fn cause(cluster: &ClusterView<'_>, known: &[Cause]) -> Option<Cause> {
+pub(super) fn cause(cluster: &ClusterView<'_>, known: &[Problem]) -> Option<Problem> {
     if cluster.is_locked_out() {
         return None;
     }
@@ -182,14 +186,14 @@ pub(super) fn cause(cluster: &ClusterView<'_>, known: &[Cause]) -> Option<Cause>
                 .find_map(|report| partial(cluster, report));
         }
     };
-    let cause = Cause::new(code, None, Urgency::LastResort, text);
+    let cause = Problem::cause(code, None, Urgency::LastResort, text);
     let fence = pair::await_fence(cluster).filter(|_| code == Code::NoQuorum);
     Some(cause.with(fence).with(last_resort(cluster, known)))
 }
 
 /// The cause while a witness votes for the history from before a forced promotion, as after
 /// `restore-vote`. Each history can then get a Primary, and the operator has to choose.
-pub(super) fn kept_history(cluster: &ClusterView<'_>) -> Option<Cause> {
+pub(super) fn kept_history(cluster: &ClusterView<'_>) -> Option<Problem> {
     let is_voting = |r: &&Status| r.role == Role::Witness && r.votes.superseded_by.is_none();
     let witness = &cluster.reports().find(is_voting)?.node;
     let old = newest(cluster.reports().filter(|report| {
@@ -213,7 +217,7 @@ pub(super) fn kept_history(cluster: &ClusterView<'_>) -> Option<Cause> {
         "no node is Primary; {forced} was promoted by force, but {witness} votes for the older \
          history of {old}"
     );
-    let cause = Cause::new(Code::NoPrimary, None, Urgency::First, text);
+    let cause = Problem::cause(Code::NoPrimary, None, Urgency::First, text);
     let other_choice = can_serve.then(|| promote(forced, old));
     Some(cause.with([promote(old, forced)]).with(other_choice))
 }
@@ -241,14 +245,14 @@ fn lacks_quorum(report: &Status) -> bool {
 }
 
 /// The cause that one node's report shows, when the other nodes were not asked.
-fn partial(cluster: &ClusterView<'_>, report: &Status) -> Option<Cause> {
+fn partial(cluster: &ClusterView<'_>, report: &Status) -> Option<Problem> {
     let code = match ailment(report)? {
         Ailment::NoMajority => Code::NoQuorum,
         Ailment::DataMissing | Ailment::NeverPromoted => Code::NoPrimary,
         _ => return None,
     };
     let (name, text) = (report.node.as_str(), report.state_headline());
-    let cause = Cause::new(code, Some(name), Urgency::LastResort, text);
+    let cause = Problem::cause(code, Some(name), Urgency::LastResort, text);
     Some(cause.with([repairs::ask_all(cluster.config, name)]))
 }
 
@@ -265,10 +269,10 @@ fn confirmation(cluster: &ClusterView<'_>, report: &Status) -> Option<Advice> {
 }
 
 /// Returns the step that continues without the nodes that are gone, if there are any.
-fn last_resort(cluster: &ClusterView<'_>, known: &[Cause]) -> Option<Advice> {
+fn last_resort(cluster: &ClusterView<'_>, known: &[Problem]) -> Option<Advice> {
     // Nodes that only lack their connections lose nothing once these are back.
     let links = [Code::NotConnected, Code::Standalone, Code::Refused];
-    let is_link = |c: &Cause| links.into_iter().any(|code| c.is(code)) && c.node.is_none();
+    let is_link = |c: &Problem| links.into_iter().any(|code| c.is(code)) && c.node.is_none();
     // A decision about the witness loses less than another forced promotion.
     let is_disputed = |r: &Status| !r.votes.withheld.is_empty() || r.votes.ahead.is_some();
     if !cluster.is_complete()

@@ -3,13 +3,14 @@
 
 pub(super) mod advice;
 
+use crate::admin::Problem;
 use replicator::status::ailment::Ailment;
 
 use super::cluster_view::{ClusterView, is_connected, outsider, peer};
 use super::pacemaker_view::{Pacemaker, is_stopped_on};
 use super::redundancy::Redundancy;
 use super::words::{after, are};
-use super::{Cause, Stopping, Urgency};
+use super::{Stopping, Urgency};
 use crate::admin::facts::pacemaker::{AfterStop, Kind, NoView, Obstacle, View};
 use crate::admin::{Advice, Code, DiskState};
 
@@ -166,13 +167,13 @@ fn unfit_heir(
 }
 
 /// Returns the causes on Pacemaker's side, given those of the disk.
-pub(super) fn causes(cluster: &ClusterView<'_>, known: &[Cause]) -> Vec<Cause> {
+pub(super) fn causes(cluster: &ClusterView<'_>, known: &[Problem]) -> Vec<Problem> {
     let view = match &cluster.pacemaker {
         Pacemaker::Unasked => return Vec::new(),
         Pacemaker::Silent { host, why } => return vec![silence(cluster, host, why)],
         Pacemaker::Answers(view) => view,
     };
-    let is_fault = |cause: &Cause| cause.urgency != Urgency::Notice;
+    let is_fault = |cause: &Problem| cause.urgency != Urgency::Notice;
     let mut stops = view.stops.iter();
     let needed = stops.find(|(_, after)| !matches!(after, AfterStop::RunsOn(_)));
     // A move from DRBD sets and lifts its own bans.
@@ -193,7 +194,7 @@ pub(super) fn causes(cluster: &ClusterView<'_>, known: &[Cause]) -> Vec<Cause> {
         let host = found.host.as_deref();
         let text = crate::admin::bounded_line(&found.text);
         causes.push(
-            Cause::new(Code::PacemakerBlocks, host, urgency, text).with([found.step.bounded()]),
+            Problem::cause(Code::PacemakerBlocks, host, urgency, text).with([found.step.bounded()]),
         );
     }
     let Some(primary) = cluster.service().serving() else {
@@ -204,7 +205,7 @@ pub(super) fn causes(cluster: &ClusterView<'_>, known: &[Cause]) -> Vec<Cause> {
             true => (Urgency::Outage, "see the resources and their failures"),
             false => (Urgency::Passing, "wait; if that lasts, see the resources"),
         };
-        let cause = Cause::new(Code::ServiceDown, Some(primary), urgency, text);
+        let cause = Problem::cause(Code::ServiceDown, Some(primary), urgency, text);
         if view.is_down() || !view.has(Kind::Stopped) {
             causes.push(cause.with([Advice::run(primary, step, "crm_mon -1rf")]));
         }
@@ -215,13 +216,13 @@ pub(super) fn causes(cluster: &ClusterView<'_>, known: &[Cause]) -> Vec<Cause> {
             AfterStop::NoQuorum => FIND_VOTE,
             _ => FIND_SCORE,
         };
-        let cause = Cause::new(Code::PacemakerBlocks, None, Urgency::Fault, view.loss(node));
+        let cause = Problem::cause(Code::PacemakerBlocks, None, Urgency::Fault, view.loss(node));
         causes.push(cause.with([Advice::run(primary, step, command)]));
     }
     causes
 }
 
-fn silence(cluster: &ClusterView<'_>, host: &str, why: &NoView) -> Cause {
+fn silence(cluster: &ClusterView<'_>, host: &str, why: &NoView) -> Problem {
     let text =
         format!("only the disk is judged, because Pacemaker's view is unknown ({host}: {why})");
     let step = match why {
@@ -230,7 +231,7 @@ fn silence(cluster: &ClusterView<'_>, host: &str, why: &NoView) -> Cause {
             Advice::run(host, "start that unit", format!("systemctl start {unit}"))
         }
         NoView::Stopped if cluster.service().serving() == Some(host) => {
-            return Cause::new(Code::PacemakerUnknown, None, Urgency::First, text)
+            return Problem::cause(Code::PacemakerUnknown, None, Urgency::First, text)
                 .with(hand_back(cluster, host));
         }
         NoView::Stopped => start(host),
@@ -246,7 +247,7 @@ fn silence(cluster: &ClusterView<'_>, host: &str, why: &NoView) -> Cause {
         NoView::NoResource | NoView::NoReporter => Urgency::Notice,
         _ => Urgency::Fault,
     };
-    Cause::new(Code::PacemakerUnknown, None, urgency, text).with([step])
+    Problem::cause(Code::PacemakerUnknown, None, urgency, text).with([step])
 }
 
 /// Returns the steps that give Pacemaker a service which runs without it on `host`. A start of
@@ -297,7 +298,7 @@ fn start(host: &str) -> Advice {
 }
 
 /// Returns the cause while Pacemaker could promote `host`, and has not.
-pub(super) fn no_primary(cluster: &ClusterView<'_>, host: &str) -> Cause {
+pub(super) fn no_primary(cluster: &ClusterView<'_>, host: &str) -> Problem {
     let text = "wait for Pacemaker; if that lasts, look for a standby, a ban or a failure";
     let wait = Advice::run(host, text, "crm_mon -1rfL");
     let (urgency, step) = match &cluster.pacemaker {
@@ -322,5 +323,5 @@ pub(super) fn no_primary(cluster: &ClusterView<'_>, host: &str) -> Cause {
         } => (Urgency::First, start(host)),
         _ => (Urgency::First, wait),
     };
-    Cause::new(Code::NoPrimary, None, urgency, "no node is Primary").with([step])
+    Problem::cause(Code::NoPrimary, None, urgency, "no node is Primary").with([step])
 }

@@ -8,7 +8,8 @@ mod revival;
 
 use super::cluster_view::{ClusterView, Service};
 use super::outage::{self, candidates, heirs, is_new, newest};
-use super::{Cause, Unused, Urgency, pacemaker};
+use super::{Unused, Urgency, pacemaker};
+use crate::admin::Problem;
 use crate::admin::advice::Action;
 use crate::admin::{Advice, Code, SilenceKind, Status, repairs};
 use crate::manager::verdict::routing;
@@ -40,7 +41,7 @@ pub(super) fn is_managed(cluster: &ClusterView<'_>) -> bool {
 }
 
 /// Whether the steps of `cause` bring back the node `host`.
-fn revives(cause: &Cause, host: &str) -> bool {
+fn revives(cause: &Problem, host: &str) -> bool {
     let restarts = |step: &Advice| step.host == host && step.action == Action::StopNode;
     cause.is(Code::DiskFailed) && cause.advice.iter().any(restarts)
         || cause.is(Code::NodeDown) && cause.is_of(host)
@@ -48,7 +49,7 @@ fn revives(cause: &Cause, host: &str) -> bool {
 
 /// Chooses the host, given the causes of the single nodes. Returns `None` if no host can serve
 /// without another repair, or without a decision of the operator.
-pub(super) fn choose<'a>(cluster: &ClusterView<'a>, known: &[Cause]) -> Option<Choice<'a>> {
+pub(super) fn choose<'a>(cluster: &ClusterView<'a>, known: &[Problem]) -> Option<Choice<'a>> {
     let service = cluster.service();
     let choice = |host, way| Some(Choice { host, way });
     if let Some(host) = service.serving() {
@@ -93,9 +94,9 @@ pub(super) fn choose<'a>(cluster: &ClusterView<'a>, known: &[Cause]) -> Option<C
 }
 
 /// Returns the cause for the missing Primary, with the steps that promote the chosen host.
-pub(super) fn promotion(cluster: &ClusterView<'_>, choice: Choice<'_>) -> Option<Cause> {
+pub(super) fn promotion(cluster: &ClusterView<'_>, choice: Choice<'_>) -> Option<Problem> {
     let (config, host) = (cluster.config, choice.host);
-    let cause = |text| Cause::new(Code::NoPrimary, None, Urgency::First, text);
+    let cause = |text| Problem::cause(Code::NoPrimary, None, Urgency::First, text);
     let promote = |text| {
         let lost = mounts::lost(cluster).map(|last| last.devices.into_iter().map(|d| d.elsewhere));
         cause("no node is Primary")
@@ -146,7 +147,11 @@ pub(super) fn promotion(cluster: &ClusterView<'_>, choice: Choice<'_>) -> Option
 
 /// Makes the steps of all causes lead to the chosen host, and ranks the causes: the repair of that
 /// host, its promotion, the mounts, and then all that the service does not need.
-pub(super) fn arrange(cluster: &ClusterView<'_>, choice: Option<Choice<'_>>, causes: &mut [Cause]) {
+pub(super) fn arrange(
+    cluster: &ClusterView<'_>,
+    choice: Option<Choice<'_>>,
+    causes: &mut [Problem],
+) {
     if let Some(Choice { host, way }) = choice
         && matches!(way, Way::Repair { .. })
     {

@@ -226,10 +226,10 @@ impl<'a> Redundancy<'a> {
                 .silence(node.name)
                 .map(|_| "not reachable from this host".to_owned());
         };
-        if let Some(flaw) = flaws(self.cluster, report, self.cluster.report(self.primary))
-            .find(|flaw| flaw.harm.is_grave())
+        if let Some((state, _)) = flaws(self.cluster, report, self.cluster.report(self.primary))
+            .find(|(_, flaw)| flaw.harm.is_grave())
         {
-            return Some(flaw.state);
+            return Some(state);
         }
         let is_cut = |name: &str| peer(report, name).is_some_and(|view| !is_connected(view));
         let lost = self.others.iter().filter(|n| n.has_vote && is_cut(n.name));

@@ -8,14 +8,14 @@ mod risks;
 mod room;
 pub mod settings;
 
+use crate::admin::Problem;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
 
-use super::Cause;
 use super::harm::Harm;
 use crate::admin::facts::{Facts, Topic};
-use crate::admin::{Code, Finding, Severity, Status};
+use crate::admin::{Code, Severity, Status};
 use crate::config::{Config, Node, NodeRole};
 use crate::manager::verdict::containers;
 use crate::manager::verdict::footprint;
@@ -57,7 +57,7 @@ const OF_SERVICE: [Rule; 8] = [
 ];
 
 type Rule = fn(Pair<'_>) -> Found;
-pub(crate) type Found = Result<Vec<Cause>, Unknown>;
+pub(crate) type Found = Result<Vec<Problem>, Unknown>;
 
 /// A data host with its facts.
 #[derive(Debug, Clone, Copy)]
@@ -114,24 +114,18 @@ impl<'a> Pair<'a> {
     }
 }
 
-impl Cause {
+impl Problem {
     /// Returns the result of a rule. `host` is the host that differs.
-    pub(crate) fn difference(
-        host: &str,
-        code: Code,
-        harm: Harm,
-        text: impl AsRef<str>,
-        remedy: impl AsRef<str>,
-    ) -> Self {
+    pub(crate) fn difference(host: &str, code: Code, harm: Harm, text: impl Into<String>) -> Self {
         let severity = match harm {
             Harm::Unknown => Severity::Notice,
             _ => Severity::Degraded,
         };
-        Self::rated(host, &Finding::new(code, severity, text, remedy), harm)
+        Self::new(code, severity, text).rated(host, harm)
     }
 
     pub(crate) fn not_compared(host: &str, text: String) -> Self {
-        Self::difference(host, Code::NotCompared, Harm::Unknown, text, "")
+        Self::difference(host, Code::NotCompared, Harm::Unknown, text)
     }
 
     fn explaining(self, keys: &'static [&'static str]) -> Self {
@@ -147,7 +141,7 @@ impl Cause {
 
 /// Applies all rules. While no host is `active`, only the config files are compared.
 #[must_use]
-pub fn compare(config: &Config, hosts: &[Host<'_>], active: Option<&str>) -> Vec<Cause> {
+pub fn compare(config: &Config, hosts: &[Host<'_>], active: Option<&str>) -> Vec<Problem> {
     let active = hosts.iter().find(|host| Some(&*host.node.name) == active);
     let mut results = Vec::new();
     for &host in hosts {
@@ -183,7 +177,7 @@ pub fn compare(config: &Config, hosts: &[Host<'_>], active: Option<&str>) -> Vec
             results.extend(versions);
         }
     }
-    let (mut found, mut unknown) = (Vec::<Cause>::new(), BTreeMap::<_, BTreeSet<_>>::new());
+    let (mut found, mut unknown) = (Vec::<Problem>::new(), BTreeMap::<_, BTreeSet<_>>::new());
     for result in results {
         match result {
             Ok(mut more) => {
@@ -197,7 +191,7 @@ pub fn compare(config: &Config, hosts: &[Host<'_>], active: Option<&str>) -> Vec
     }
     found.extend(unknown.into_iter().map(|((host, why), topics)| {
         let text = format!("the {} of {host} are not compared: {why}", listed(topics));
-        Cause::not_compared(&host, text)
+        Problem::not_compared(&host, text)
     }));
     found
 }

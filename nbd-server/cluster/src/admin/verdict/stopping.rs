@@ -1,12 +1,12 @@
 //! Decides whether the service goes on if one host stops now.
 
-use super::Cause;
 use super::cluster_view::ClusterView;
 use super::harm::Answer;
 use super::outage;
 use super::plan::is_managed;
 use super::redundancy::Redundancy;
 use super::words::list;
+use crate::admin::Problem;
 use crate::admin::quorums::quorum_of;
 use crate::admin::{Code, Role, Status};
 
@@ -149,7 +149,7 @@ fn with_primary(cluster: &ClusterView<'_>, redundancy: &Redundancy<'_>, node: &s
             redundancy.faults(),
         )
     };
-    let warns = |found: &&Cause| !found.is_of(node) && found.harm.answers().stop == Answer::Warns;
+    let warns = |found: &&Problem| !found.is_of(node) && found.harm.answers().stop == Answer::Warns;
     match (continues, list(&reasons).as_str()) {
         (true, "")
             if node == primary

@@ -3,7 +3,8 @@
 use super::cluster_view::{ClusterView, Service};
 use super::redundancy::Redundancy;
 use super::words::{after, are, list};
-use super::{Cause, Unused, outage, pair};
+use super::{Unused, outage, pair};
+use crate::admin::Problem;
 use crate::admin::{Code, Role, Suspended};
 use crate::manager::verdict::interruption::Interruption;
 
@@ -41,7 +42,7 @@ impl Summary {
 pub(super) fn summary(
     cluster: &ClusterView<'_>,
     redundancy: Option<&Redundancy<'_>>,
-    causes: &[Cause],
+    causes: &[Problem],
 ) -> Summary {
     match (cluster.service(), redundancy) {
         (Service::Split(one, other), _) => Summary::new(format!("{one} and {other} both serve"))
@@ -77,10 +78,10 @@ pub(super) fn summary(
     }
 }
 
-fn served(cluster: &ClusterView<'_>, redundancy: &Redundancy<'_>, causes: &[Cause]) -> Summary {
+fn served(cluster: &ClusterView<'_>, redundancy: &Redundancy<'_>, causes: &[Problem]) -> Summary {
     let primary = redundancy.primary;
     let report = cluster.report(primary);
-    let is_its_silence = |cause: &Cause| cause.is(Code::Unreachable) && cause.is_of(primary);
+    let is_its_silence = |cause: &Problem| cause.is(Code::Unreachable) && cause.is_of(primary);
     let held = match report.is_some_and(|report| report.suspended == Suspended::User) {
         true => "with writes held until replctl resume-io",
         false if causes.iter().any(|cause| cause.is(Code::Rewinding)) => {
@@ -192,13 +193,13 @@ fn outside_failover(cluster: &ClusterView<'_>) -> &'static str {
 }
 
 /// Appends the causes that the summary does not state, each with its first step.
-pub(super) fn with_causes(summary: &str, causes: &[Cause]) -> String {
-    let mut text = summary.to_owned();
+pub(super) fn with_causes(summary: &Summary, causes: &[Problem]) -> String {
+    let mut text = summary.line();
     for cause in causes {
         if cause.is(Code::NodeDown) || cause.is(Code::Outdated) {
             continue;
         }
-        if !summary.contains(&cause.text) {
+        if summary.clauses.iter().all(|(_, told)| *told != cause.text) {
             text += &format!("; {}", cause.text);
         }
         if let Some(step) = cause.advice.first().filter(|step| step.loses.is_none()) {

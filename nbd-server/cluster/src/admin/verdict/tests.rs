@@ -17,20 +17,21 @@ mod unused;
 mod uses;
 mod votes;
 
+use crate::admin::Problem;
 use replicator::status::ailment::Ailment;
 
 use super::*;
 use crate::admin::{
-    Connection, Diagnosis, DiskState, Finding, Membership, Replication, Role, Severity,
-    SilenceKind, Suspended, UnlistedNode, faults,
+    Advice, Connection, Diagnosis, DiskState, Membership, Replication, Role, Severity, SilenceKind,
+    Suspended, UnlistedNode, faults,
 };
 use crate::fixtures::scene::Scene;
 
 /// The summary of sound nodes without `auto-failover` and without facts.
 const SURVIVES_ONE: &str = "a serves; the disk survives the loss of any one node; failover needs replctl promote or Pacemaker";
 
-fn fault(code: Code) -> Finding {
-    Finding::new(code, Severity::Degraded, "a fault", "repair it")
+fn fault(code: Code) -> Problem {
+    Problem::warning(code, "a fault").fix("repair it")
 }
 
 #[test]
@@ -171,10 +172,7 @@ fn a_host_that_is_about_to_stop_counts_as_gone() {
     let may_stop = |names, leaving: &[&str]| {
         let mut scene = Scene::with_failover(names);
         for node in leaving {
-            scene.finds(
-                node,
-                Finding::new(Code::Stopping, Severity::Notice, "it stops", ""),
-            );
+            scene.finds(node, Problem::notice(Code::Stopping, "it stops"));
         }
         scene.verdict().may_stop.concat()
     };
@@ -232,8 +230,8 @@ fn a_node_that_left_the_config_file_without_drop_counts_as_down() {
 #[test]
 fn the_primary_may_stop_only_if_another_node_would_run_the_service() {
     let absent = |severity| faults::no_auto_failover(severity, "pbx", "b", false);
-    let mut later = fault(Code::DeadMount);
-    later.code = "from-a-later-version".into();
+    let mut later = fault(Code::NodeFault);
+    later.later_code = Some("from-a-later-version".into());
     let codes = [
         Code::ServiceFailed,
         Code::DeadMount,
@@ -252,7 +250,7 @@ fn the_primary_may_stop_only_if_another_node_would_run_the_service() {
                 .starts_with("a serves; no other node can take over now: b is ")
         );
         assert!(matches!(verdict.stop_of("a"), Stopping::NotYet(_)));
-        assert_eq!(pair.codes(), std::slice::from_ref(&finding.code));
+        assert_eq!(pair.codes(), [finding.code_name()]);
 
         let mut three = Scene::with_failover("abc");
         three.finds("b", finding);

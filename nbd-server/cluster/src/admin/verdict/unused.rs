@@ -1,10 +1,11 @@
 //! Recognises a disk that has no Primary because nothing uses it. In doubt, that state is an outage.
 
+use crate::admin::Problem;
 use replicator::status::ailment::Ailment;
 
+use super::Urgency;
 use super::cluster_view::{ClusterView, Service, ailment};
 use super::outage::is_new;
-use super::{Cause, Urgency};
 use crate::admin::facts::topics::{CONFIG_FILE, ConfigFile};
 use crate::admin::{Advice, Code, Status};
 use crate::manager::admin::inventory::Step;
@@ -70,7 +71,7 @@ fn is_reverted(cluster: &ClusterView<'_>) -> bool {
 }
 
 /// Returns a cause for each host that was off during `replctl protect --revert`.
-pub(super) fn missed_reverts(cluster: &ClusterView<'_>) -> Vec<Cause> {
+pub(super) fn missed_reverts(cluster: &ClusterView<'_>) -> Vec<Problem> {
     let files = cluster.reports().filter_map(|r| r.fact(&CONFIG_FILE));
     let local = files.filter(|file| file.step == Step::Idle && file.storage_digest.is_none());
     let reverted_in_epoch = local.filter_map(|file| Some(file.reverted_at?.0)).max();
@@ -92,7 +93,7 @@ pub(super) fn missed_reverts(cluster: &ClusterView<'_>) -> Vec<Cause> {
             "revert it too",
             "protect --revert --yes",
         );
-        Cause::new(Code::Unprotected, Some(name), Urgency::First, text).with([step])
+        Problem::cause(Code::Unprotected, Some(name), Urgency::First, text).with([step])
     };
     let is_left = |report: &&Status| report.fact(&CONFIG_FILE).is_some_and(has_missed);
     cluster.reports().filter(is_left).map(cause).collect()

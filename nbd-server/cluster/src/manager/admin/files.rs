@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::admin::Finding;
+use crate::admin::Problem;
 use crate::admin::line::FACT_BYTES_MAX;
 
 /// The most of the summary in one answer. Its escapes can double that.
@@ -33,11 +33,11 @@ pub struct FilesReport {
     /// Changes with the file at [`summary_path`].
     pub stamp: Option<Stamp>,
     /// The faults of this host by itself.
-    pub findings: Vec<Finding>,
+    pub findings: Vec<Problem>,
     /// The host with whose footprint this one has compared itself.
     pub model: Option<String>,
     /// The result of that comparison.
-    pub differences: Vec<Finding>,
+    pub differences: Vec<Problem>,
 }
 
 impl FilesReport {
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn many_notices_do_not_push_a_fault_out_of_the_report() {
-        let finding = |severity| Finding::new(Code::OtherSettings, severity, "x".repeat(500), "");
+        let finding = |severity| Problem::new(Code::OtherSettings, severity, "x".repeat(500));
         let mut differences = vec![finding(Severity::Notice); 99];
         differences.push(finding(Severity::Degraded));
         let report = FilesReport {

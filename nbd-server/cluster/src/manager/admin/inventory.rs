@@ -180,7 +180,7 @@ pub struct Inventory {
 #[must_use]
 pub fn awaits_protect(report: &Status, host: &str) -> bool {
     let findings = report.findings.iter();
-    let open = findings.filter(|finding| finding.code() == Some(Code::Unprotected));
+    let open = findings.filter(|finding| finding.is(Code::Unprotected));
     open.flat_map(|finding| &finding.advice)
         .any(|step| step.host == host)
 }

@@ -1,7 +1,7 @@
 //! The findings about the service's networks beside that of the phones.
 
 use crate::admin::catalogue::load::sparing;
-use crate::admin::{Advice, Code, Finding, Severity};
+use crate::admin::{Advice, Code, Problem, Severity};
 use crate::config::Config;
 use crate::manager::admin::placement::{Attachment, Reach};
 use crate::manager::admin::service::ServiceReport;
@@ -11,7 +11,7 @@ const FINDINGS_MAX: usize = 3;
 
 /// Returns a finding for each network that this host does not reach. The verdict compares the
 /// hosts, because a network that all have lost makes none of them a worse choice.
-pub fn findings(config: &Config, node: &str, report: &ServiceReport) -> Vec<Finding> {
+pub fn findings(config: &Config, node: &str, report: &ServiceReport) -> Vec<Problem> {
     // An IPv6 network often shares its cable with the phones, whose finding says enough.
     let is_new = |own: &Attachment| own.link_fault.is_none() || own.link_fault != report.obstacle;
     let networks = report.networks.iter();
@@ -32,7 +32,7 @@ pub fn is_untested(report: &ServiceReport) -> bool {
     networks.any(|own| own.gateway == Reach::Forbidden)
 }
 
-fn no_network(config: &Config, node: &str, name: &str, own: &Attachment) -> Finding {
+fn no_network(config: &Config, node: &str, name: &str, own: &Attachment) -> Problem {
     let remedy = own.link_fault.clone().unwrap_or_else(|| {
         let mut networks = config.service.iter().flat_map(|s| s.other_networks());
         let gateway = networks.find(|n| n.name == name).and_then(|n| n.gateway);
@@ -40,7 +40,9 @@ fn no_network(config: &Config, node: &str, name: &str, own: &Attachment) -> Find
         format!("the gateway {gateway} does not answer ping: check it, and the link to it")
     });
     let text = format!("{node} does not reach the network {name}");
-    sparing(Code::NoNetwork, Severity::Degraded, &text, &remedy).by_hand(node)
+    sparing(Code::NoNetwork, Severity::Degraded, &text)
+        .on(node)
+        .fix(remedy)
 }
 
 fn move_now(config: &Config, node: &str, to: &str, report: &ServiceReport) -> Advice {

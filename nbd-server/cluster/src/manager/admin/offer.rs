@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::admin::Finding;
+use crate::admin::Problem;
 use crate::config::Node;
 
 /// Returns the file with this host's copy of the record.
@@ -36,7 +36,7 @@ pub struct OfferReport {
     /// Whether the tests of the present run have found a port of the phones to be lost.
     pub lacks_phone_port: bool,
     /// The findings about the present run, or else about the last one on this host.
-    pub findings: Vec<Finding>,
+    pub findings: Vec<Problem>,
     /// `None` unless the service works on this host, and no comparison is in progress.
     pub outcome: Option<Outcome>,
     /// The id of the last [`Task`] that this report reflects.

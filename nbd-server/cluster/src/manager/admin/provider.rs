@@ -2,12 +2,12 @@
 
 use crate::admin::catalogue::Code;
 use crate::admin::catalogue::load::sparing;
-use crate::admin::{Finding, Severity, repairs};
+use crate::admin::{Problem, Severity, repairs};
 use crate::config::Config;
 use crate::manager::admin::placement::{Access, Route, Routing};
 
 /// Returns the findings for a report of the `auto-failover` on `node`.
-pub fn findings(config: &Config, node: &str, routing: &Routing) -> Vec<Finding> {
+pub fn findings(config: &Config, node: &str, routing: &Routing) -> Vec<Problem> {
     let all = [
         route(config, node, routing.route),
         access(node, &routing.access),
@@ -15,7 +15,7 @@ pub fn findings(config: &Config, node: &str, routing: &Routing) -> Vec<Finding> 
     all.into_iter().flatten().collect()
 }
 
-fn route(config: &Config, node: &str, route: Route) -> Option<Finding> {
+fn route(config: &Config, node: &str, route: Route) -> Option<Problem> {
     let text = match route {
         Route::Elsewhere => format!(
             "phones do not reach {node}: by the provider's last answer, the address is not routed there"
@@ -26,16 +26,15 @@ fn route(config: &Config, node: &str, route: Route) -> Option<Finding> {
         Route::Here | Route::Stray | Route::Unused => return None,
     };
     let unit = format!("replicator-failover@{}", config.resource);
-    let remedy = format!("if that lasts, run journalctl -u {unit} on {node}");
     let step = repairs::log_of(
         node,
         "auto-failover keeps trying; if that lasts, read the cause",
         &unit,
     );
-    Some(sparing(Code::AddressNotRouted, Severity::Degraded, &text, &remedy).with_advice([step]))
+    Some(sparing(Code::AddressNotRouted, Severity::Degraded, &text).with([step]))
 }
 
-fn access(node: &str, access: &Access) -> Option<Finding> {
+fn access(node: &str, access: &Access) -> Option<Problem> {
     let (severity, text, remedy) = match access {
         Access::Works => return None,
         Access::Untested => (
@@ -49,5 +48,9 @@ fn access(node: &str, access: &Access) -> Option<Finding> {
             "check the host's credentials, and its route to the provider's API",
         ),
     };
-    Some(Finding::new(Code::NoProviderAccess, severity, text, remedy).by_hand(node))
+    Some(
+        Problem::new(Code::NoProviderAccess, severity, text)
+            .on(node)
+            .fix(remedy),
+    )
 }

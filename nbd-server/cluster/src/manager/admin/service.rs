@@ -114,7 +114,7 @@ pub struct ServiceReport {
     /// How many of the present calls would return after a failover. `None` unless they are stored.
     pub returning_calls: Option<CallShare>,
     /// The first findings of this host's last audit.
-    pub audit: Vec<AuditFinding>,
+    pub audit: Vec<crate::admin::Problem>,
     /// Whether the service runs on this host, and was audited since its start.
     pub is_audited: bool,
     /// The latest outages that have ended on this host, the oldest first.
@@ -166,34 +166,6 @@ pub enum ReturnedCalls {
     Counting,
     /// The stored calls whose phones have all accepted the new INVITE.
     Counted(CallShare),
-}
-
-/// A process or path of the service that is not protected as the config says.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct AuditFinding {
-    /// The process, the path and the fault.
-    pub text: String,
-    /// The operator's task.
-    pub remedy: String,
-    /// The command for that task, if there is one.
-    pub command: Option<String>,
-}
-
-impl AuditFinding {
-    /// Returns the remedy with its command.
-    pub(crate) fn advice(&self) -> String {
-        match &self.command {
-            Some(command) => format!("{}: {command}", self.remedy),
-            None => self.remedy.clone(),
-        }
-    }
-}
-
-impl std::fmt::Display for AuditFinding {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}; {}", self.text, self.advice())
-    }
 }
 
 /// A time in which the service, or one of its units, did not work.

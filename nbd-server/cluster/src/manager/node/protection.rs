@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use crate::admin::client::Client;
 use crate::admin::protocol::{Request, Response};
-use crate::admin::{Advice, Code, Finding, Severity};
+use crate::admin::{Advice, Code, Problem};
 use crate::config::section::Parts;
 use crate::config::{Config, Node, compare};
 use crate::host::bounded;
@@ -201,36 +201,32 @@ pub fn ask(client: &mut Client, query: &Query) -> Result<Inventory, String> {
 }
 
 /// Reports a `replctl protect` that has not finished on this host.
-pub fn unfinished(config: &Config, node: &Node) -> io::Result<Option<Finding>> {
+pub fn unfinished(config: &Config, node: &Node) -> io::Result<Option<Problem>> {
     let step = step(node)?;
-    Ok(step.continuation().map(|verb| Finding {
+    Ok(step.continuation().map(|verb| Problem {
         // A restore continues only on the Primary, so a move to this host must stay possible.
         spares_service: step == Step::Restoring,
         ..open_command(config, node, step, verb)
     }))
 }
 
-fn open_command(config: &Config, node: &Node, step: Step, verb: &str) -> Finding {
+fn open_command(config: &Config, node: &Node, step: Step, verb: &str) -> Problem {
     let name = &node.name;
-    let unprotected = |text: &str, remedy: &str| {
-        Finding::new(Code::Unprotected, Severity::Degraded, text, remedy)
-    };
+    let unprotected = |text: &str| Problem::warning(Code::Unprotected, text).on(name);
     let lock = File::open(lock_path(node)).map(|lock| lock.try_lock_shared());
     if matches!(lock, Ok(Err(TryLockError::WouldBlock))) {
         let text = format!("replctl {verb} is running on {name}, and may have stopped the service");
-        return unprotected(&text, "wait until it ends").by_hand(name);
+        return unprotected(&text).fix("wait until it ends");
     }
     let text = format!("replctl {verb} did not finish on {name}, so the service may be stopped");
     // `protect` alone is refused once the standbys run again. `--yes` would accept other edits too.
     if matches!(step, Step::Copying | Step::Starting) && task_path(config, node).exists() {
-        let remedy = format!("run replctl adjust --all on {name}");
         let advice = Advice::replctl(config, name, "finish the change", "adjust --all");
-        return unprotected(&text, &remedy).with_advice([advice]);
+        return unprotected(&text).with([advice]);
     }
     if step != Step::Restoring {
-        let remedy = format!("run replctl {verb} on {name}");
         let advice = Advice::replctl(config, name, "finish it", &format!("{verb} --yes"));
-        return unprotected(&text, &remedy).with_advice([advice]);
+        return unprotected(&text).with([advice]);
     }
     // The service may have run since. So both commands must show their effect, and ask.
     let abandon = "keep the data from before the restore";
@@ -239,6 +235,5 @@ fn open_command(config: &Config, node: &Node, step: Step, verb: &str) -> Finding
         Advice::replctl(config, name, "or finish the restore", verb)
             .losing("all changes since the backup"),
     ];
-    let remedy = format!("run replctl restore on {name}, or add --abandon");
-    unprotected(&text, &remedy).with_advice(advice)
+    unprotected(&text).with(advice)
 }

@@ -1,9 +1,9 @@
 //! The rule for containers: a failover must give the same images and settings, without a registry.
 
+use crate::admin::Problem;
 use std::path::PathBuf;
 
 use crate::admin::facts::topics::{CONTAINERS, LOADED};
-use crate::admin::verdict::Cause;
 use crate::admin::verdict::harm::Harm;
 use crate::admin::verdict::rules::{Found, Pair, listed};
 use crate::admin::{Advice, Code};
@@ -34,25 +34,15 @@ pub(crate) fn containers(pair: Pair<'_>) -> Found {
     Ok(found)
 }
 
-fn difference(host: &str, harm: Harm, text: String, advice: Vec<Advice>) -> Cause {
-    let remedy = match advice.as_slice() {
-        [
-            Advice {
-                host,
-                command: Some(command),
-                ..
-            },
-        ] => format!("on {host}, run: {command}"),
-        _ => "see replctl status --all".to_owned(),
-    };
-    Cause::difference(host, Code::OtherSettings, harm, text, remedy).with(advice)
+fn difference(host: &str, harm: Harm, text: String, advice: Vec<Advice>) -> Problem {
+    Problem::difference(host, Code::OtherSettings, harm, text).with(advice)
 }
 
 fn words(paths: &[PathBuf]) -> Vec<String> {
     Vec::from_iter(paths.iter().map(|path| quoted(&path.to_string_lossy())))
 }
 
-fn unclassed(pair: Pair<'_>, paths: &[PathBuf], verb: &str) -> Option<Cause> {
+fn unclassed(pair: Pair<'_>, paths: &[PathBuf], verb: &str) -> Option<Problem> {
     let ((active, standby), paths) = (pair.names(), words(paths.chunks(PATHS_MAX).next()?));
     let text = format!(
         "the Compose project uses {}, which a failover does not carry to {standby}",
@@ -85,7 +75,7 @@ fn of_engine<'a>(used: &'a Used, host: &'a Containers) -> impl Iterator<Item = &
 }
 
 /// Reports an image that a start on the standby would find neither by its id nor by its tag.
-fn lacking(pair: Pair<'_>, used: &Used, theirs: &Containers) -> Option<Cause> {
+fn lacking(pair: Pair<'_>, used: &Used, theirs: &Containers) -> Option<Problem> {
     let ((active, standby), Used { tag, image, .. }) = (pair.names(), used);
     let with_id = |id: &String| of_engine(used, theirs).find(|other| other.id == *id);
     let by_id = match &used.form {
@@ -124,7 +114,7 @@ fn substitute(
     unit: &str,
     image_id: &str,
     theirs: &Containers,
-) -> Option<Cause> {
+) -> Option<Problem> {
     let ((active, _), tag) = (pair.names(), &used.tag);
     let right = of_engine(used, theirs)
         .find(|image| image.id == image_id && !image.is_like(&used.image))?;
@@ -141,7 +131,7 @@ fn substitute(
 }
 
 /// Compares two containers of one name. The standby reports a missing one itself.
-fn single(pair: Pair<'_>, used: &Used, theirs: &Containers) -> Option<Cause> {
+fn single(pair: Pair<'_>, used: &Used, theirs: &Containers) -> Option<Problem> {
     let ((active, standby), name) = (pair.names(), &used.name);
     let is_twin =
         |other: &&Used| other.name == *name && other.image.is_podman == used.image.is_podman;

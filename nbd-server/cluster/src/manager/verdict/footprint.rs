@@ -1,23 +1,21 @@
 //! Rates what `auto-failover` has found in the service's files outside the volumes. A footprint is
 //! too large for a fact, so each standby compares itself, and reports the result.
 
+use crate::admin::Problem;
 use crate::admin::facts::topics::FOOTPRINT;
-use crate::admin::verdict::Cause;
 use crate::admin::verdict::harm::Harm;
 use crate::admin::verdict::rules::{Found, Host, Pair};
-use crate::admin::{Code, Finding, Severity};
+use crate::admin::{Code, Severity};
 use crate::config::Config;
 
-fn rated(host: Host<'_>, findings: &[Finding]) -> Vec<Cause> {
-    let rate = |finding: &Finding| {
-        let (harm, severity) = match (finding.severity, finding.code()) {
-            (Severity::Notice, _) => (Harm::Unknown, Severity::Notice),
-            (_, Some(Code::UnusedEdit | Code::OldCopy)) => (Harm::Unattended, Severity::Degraded),
-            _ => (Harm::Drift, Severity::Degraded),
+fn rated(host: Host<'_>, findings: &[Problem]) -> Vec<Problem> {
+    let rate = |finding: &Problem| {
+        let harm = match (finding.severity, finding.code) {
+            (Severity::Notice, _) => Harm::Unknown,
+            (_, Code::UnusedEdit | Code::OldCopy) => Harm::Unattended,
+            _ => Harm::Drift,
         };
-        let mut finding = finding.bounded();
-        finding.severity = severity;
-        Cause::rated(&host.node.name, &finding, harm)
+        finding.rated(&host.node.name, harm)
     };
     findings.iter().map(rate).collect()
 }

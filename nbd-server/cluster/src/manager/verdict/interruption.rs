@@ -1,8 +1,9 @@
 //! Finds out why the service does not work on a Primary that serves the disk.
 
+use crate::admin::Problem;
+use crate::admin::verdict::Urgency;
 use crate::admin::verdict::cluster_view::ClusterView;
-use crate::admin::verdict::{Cause, Urgency};
-use crate::admin::{Advice, Code, Finding};
+use crate::admin::{Advice, Code};
 use crate::manager::admin::service::Phase;
 
 /// The state of a service that is not known to work.
@@ -23,9 +24,9 @@ impl Interruption {
     pub(crate) fn of(cluster: &ClusterView<'_>, primary: &str) -> Option<Self> {
         let report = cluster.report(primary)?;
         let has_order = report.has(Code::Maintenance) || report.has(Code::ServiceStopped);
-        let lacks_supervisor = |finding: &Finding| match finding.code() {
-            Some(Code::Unprotected) => !finding.spares_service,
-            Some(Code::NoAutoFailover) => true,
+        let lacks_supervisor = |finding: &Problem| match finding.code {
+            Code::Unprotected => !finding.spares_service,
+            Code::NoAutoFailover => true,
             _ => false,
         };
         match report.phase() {
@@ -56,7 +57,7 @@ impl Interruption {
 }
 
 /// Returns the cause for a start or a stop, for which the Primary has no finding.
-pub(crate) fn cause(cluster: &ClusterView<'_>, primary: &str) -> Option<Cause> {
+pub(crate) fn cause(cluster: &ClusterView<'_>, primary: &str) -> Option<Problem> {
     let state = Interruption::of(cluster, primary)
         .filter(|state| matches!(state, Interruption::Starting | Interruption::Stopping))?;
     let text = format!("the service on {primary} {}", state.words());
@@ -64,5 +65,5 @@ pub(crate) fn cause(cluster: &ClusterView<'_>, primary: &str) -> Option<Cause> {
         primary,
         "wait; if that lasts, read the log of auto-failover",
     );
-    Some(Cause::new(Code::ServiceDown, Some(primary), Urgency::Passing, text).with([step]))
+    Some(Problem::cause(Code::ServiceDown, Some(primary), Urgency::Passing, text).with([step]))
 }

@@ -1,10 +1,10 @@
 //! The rules for the parts of the service that stay on each host: files, programs and shares.
 
+use crate::admin::Problem;
 use std::path::Path;
 
 use crate::admin::facts::Topic;
 use crate::admin::facts::topics::{Entries, FILES, HOST_FILES, LOADED, MEDIA, SHARES};
-use crate::admin::verdict::Cause;
 use crate::admin::verdict::harm::Harm;
 use crate::admin::verdict::rules::{Found, Pair, Unknown, differing, listed};
 use crate::admin::{Advice, Code};
@@ -15,8 +15,6 @@ use crate::host::shell::quoted;
 const NAMED_MAX: usize = 4;
 /// The most bytes of paths in one command. The next verdict has the remaining ones.
 const PATHS_BYTES_MAX: usize = 900;
-/// A longer command would be cut in a remedy.
-const REMEDY_COMMAND_BYTES_MAX: usize = 380;
 const OPT_OUT: &str = "run replctl files local PATH";
 
 pub(crate) fn files(pair: Pair<'_>) -> Found {
@@ -59,7 +57,7 @@ pub(crate) fn other_files(
     active: (&Node, &Entries),
     standby: (&Node, &Entries),
     harm: Harm,
-) -> Option<Cause> {
+) -> Option<Problem> {
     let (paths, one, other) = (
         differing(active.1, standby.1),
         &active.0.name,
@@ -105,16 +103,6 @@ pub(crate) fn other_files(
         _ => "",
     };
     let text = format!("{one} and {other} differ in {names}{effect}");
-    let remedy = match copies.first() {
-        Some(Advice {
-            host,
-            command: Some(command),
-            ..
-        }) if command.len() < REMEDY_COMMAND_BYTES_MAX => {
-            format!("if {host} is right, overwrite the other copy from there: {command}")
-        }
-        _ => "see replctl status --all".to_owned(),
-    };
     let choose = Advice::manual(
         other,
         format!(
@@ -132,7 +120,7 @@ pub(crate) fn other_files(
         Advice::run(one, text, format!("rsync --dry-run -rliR --size-only --delete {dirs} {target}:/"))
     });
     (!paths.is_empty()).then(|| {
-        Cause::difference(other, Code::OtherSettings, harm, text, remedy)
+        Problem::difference(other, Code::OtherSettings, harm, text)
             .with(list)
             .with([choose])
             .with(copies)
@@ -153,7 +141,7 @@ pub(crate) fn shares(pair: Pair<'_>) -> Found {
         );
         let remedy =
             format!("mount it on {without} too; if that path is meant to differ, {OPT_OUT}");
-        Cause::difference(without, Code::OtherSettings, Harm::Drift, text, remedy)
+        Problem::difference(without, Code::OtherSettings, Harm::Drift, text).fix(remedy)
     };
     let is_compared = compared(pair)?;
     Ok(ours

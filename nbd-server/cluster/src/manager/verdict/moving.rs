@@ -3,7 +3,7 @@
 //! Unlike a failover, a move keeps the vote of the old Primary. So it also works with two nodes,
 //! and to a host that has lost the witness.
 
-use crate::admin::verdict::Cause;
+use crate::admin::Problem;
 use crate::admin::verdict::cluster_view::{ClusterView, peer};
 use crate::admin::verdict::fitness::{flaws, has_caught_up, lacks_gateway};
 use crate::admin::verdict::harm::Answer;
@@ -32,22 +32,21 @@ pub(crate) fn judge(
     // A gateway that is dead for both hosts says nothing about the phones.
     let is_cut_off = primary.is_some_and(lacks_gateway) && !lacks_gateway(target);
     let runs = is_up && !is_cut_off && service.is_some_and(|s| s.phase == Some(Phase::Running));
-    let bars = |flaw: &Cause| match flaw.harm.answers().moving {
+    let bars = |flaw: &Problem| match flaw.harm.answers().moving {
         Answer::Accepts | Answer::Warns => false,
         Answer::RefusesIfNew => primary.is_some_and(|own| !is_shared(own, target, flaw)),
         Answer::RefusesIfUp => is_up,
         Answer::RefusesIfRuns => runs,
         Answer::Refuses => true,
     };
-    let flaw = flaws(cluster, target, primary).find(bars);
-    flaw.map_or(Ok(()), |flaw| match flaw.is_one_way() {
-        true => refuse(ExitCode::Failed, format!("{}: {}", flaw.text, flaw.remedy)),
-        false => refuse(ExitCode::Failed, flaw.text),
+    let flaw = flaws(cluster, target, primary).find(|(_, flaw)| bars(flaw));
+    flaw.map_or(Ok(()), |(_, flaw)| {
+        refuse(ExitCode::Failed, flaw.to_string())
     })
 }
 
 /// Whether both nodes report a finding like `flaw` about themselves.
-fn is_shared(primary: &Status, target: &Status, flaw: &Cause) -> bool {
+fn is_shared(primary: &Status, target: &Status, flaw: &Problem) -> bool {
     let has = |report: &Status| report.findings.iter().any(|own| own.code == flaw.code);
     has(primary) && has(target)
 }

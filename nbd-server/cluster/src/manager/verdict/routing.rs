@@ -3,13 +3,14 @@
 //! While the provider does not answer, no host can tell who has the address. So `auto-failover` stays
 //! where it is, and the operator decides.
 
+use crate::admin::Problem;
+use crate::admin::verdict::Urgency;
 use crate::admin::verdict::cluster_view::ClusterView;
 use crate::admin::verdict::harm::Harm;
-use crate::admin::verdict::{Cause, Urgency};
 use crate::admin::{Advice, Code, Status};
 use crate::manager::verdict::moving;
 
-pub(crate) fn advise_move(cluster: &ClusterView<'_>, causes: &mut [Cause]) {
+pub(crate) fn advise_move(cluster: &ClusterView<'_>, causes: &mut [Problem]) {
     let primary = cluster.service().serving();
     // With an address that is only unconfirmed, the service may have calls.
     let is_stuck = |report: &&Status| {

@@ -3,12 +3,12 @@
 
 use super::local::{compared, other_files};
 use super::versions::{other_versions, with_way_back};
+use crate::admin::Code;
+use crate::admin::Problem;
 use crate::admin::facts::OTHER_VERSION;
 use crate::admin::facts::topics::{Entries, SERVERS};
-use crate::admin::verdict::Cause;
 use crate::admin::verdict::harm::Harm;
 use crate::admin::verdict::rules::{Found, Pair, Unknown};
-use crate::admin::{Advice, Code};
 use crate::config::Node;
 use crate::manager::admin::inventory::{Servers, Traits};
 
@@ -55,7 +55,7 @@ fn common_files(own: &Servers, other: &Servers) -> impl Iterator<Item = (String,
 fn other_servers(
     (active, ours): (&str, &Servers),
     (standby, theirs): (&str, &Servers),
-) -> Vec<Cause> {
+) -> Vec<Problem> {
     let mut found = Vec::new();
     for (name, own) in ours {
         if let (Some(own), Some(Some(other))) = (own, theirs.get(name)) {
@@ -77,10 +77,9 @@ fn other_servers(
                         "{host} has {name}, but the same unit runs another server on {peer}"
                     );
                     let remedy = format!("install the server of {active} on {standby}");
-                    let step = Advice::manual(standby, &remedy);
                     found.push(
-                        Cause::difference(standby, Code::OtherSettings, Harm::NoData, text, remedy)
-                            .with([step]),
+                        Problem::difference(standby, Code::OtherSettings, Harm::NoData, text)
+                            .fix(remedy),
                     );
                 }
                 None => {
@@ -88,7 +87,7 @@ fn other_servers(
                         "the version and the settings of {name} on {peer} are not compared: \
                          {OTHER_VERSION}, or its config lacks the unit"
                     );
-                    found.push(Cause::not_compared(peer, text));
+                    found.push(Problem::not_compared(peer, text));
                 }
             }
         }
@@ -101,7 +100,7 @@ fn other_servers(
 pub fn compare_traits(
     (model, ours): (&Node, &Traits),
     (host, theirs): (&Node, &Traits),
-) -> Vec<Cause> {
+) -> Vec<Problem> {
     let (one, other) = (model.name.as_str(), host.name.as_str());
     let mut found = other_versions((one, &ours.versions), (other, &theirs.versions));
     found.extend(other_servers(

@@ -1,11 +1,11 @@
 //! Rates different versions of the service's programs by their effect on a failover and on a move.
 
+use crate::admin::Problem;
 use std::cmp::Ordering;
 
 use servers::{OtherRelease, VersionRule};
 
 use crate::admin::facts::topics::{Entries, NOT_INSTALLED, STILL_RUNNING, SUPERVISOR, VERSIONS};
-use crate::admin::verdict::Cause;
 use crate::admin::verdict::harm::Harm;
 use crate::admin::verdict::rules::{Found, Pair};
 use crate::admin::{Advice, Code};
@@ -19,7 +19,7 @@ pub(crate) fn versions(pair: Pair<'_>) -> Found {
 }
 
 /// Advises a move back if the active host's database has not started.
-pub(crate) fn with_way_back(pair: Pair<'_>, mut all: Vec<Cause>) -> Vec<Cause> {
+pub(crate) fn with_way_back(pair: Pair<'_>, mut all: Vec<Problem>) -> Vec<Problem> {
     let (active, standby) = pair.names();
     let has_database_fault =
         matches!(pair.active.get(&SUPERVISOR), Ok(Some(runs)) if runs.has_database_fault);
@@ -35,7 +35,7 @@ pub(crate) fn with_way_back(pair: Pair<'_>, mut all: Vec<Cause>) -> Vec<Cause> {
             standby,
             format!(
                 "only if the database has run on {active} with its present release, {}",
-                found.remedy
+                found.advice[0].text
             ),
         );
         found.advice = vec![other, back.losing("the calls")];
@@ -47,7 +47,7 @@ pub(crate) fn with_way_back(pair: Pair<'_>, mut all: Vec<Cause>) -> Vec<Cause> {
 pub(crate) fn other_versions(
     (active, ours): (&str, &Entries),
     (standby, theirs): (&str, &Entries),
-) -> Vec<Cause> {
+) -> Vec<Problem> {
     let both_report = |name: &str| {
         let is_it = |key: &String| servers::program(key).is_some_and(|(_, own)| own.name == name);
         ours.keys().any(is_it) && theirs.keys().any(is_it)
@@ -107,7 +107,7 @@ pub(crate) fn other_versions(
         let text =
             format!("{program} has version {runs} on {active}, but {other} on {standby}{effect}");
         let step = Advice::manual(host, &remedy);
-        Some(Cause::difference(standby, Code::OtherSettings, harm, text, remedy).with([step]))
+        Some(Problem::difference(standby, Code::OtherSettings, harm, text).with([step]))
     };
     ours.iter()
         .filter(|(program, _)| is_compared(program))

@@ -108,7 +108,7 @@ impl Mounted {
     }
 }
 
-/// Measures repeatedly. Finding the file systems costs far more than that, so their list is kept.
+/// Measures repeatedly. Problem the file systems costs far more than that, so their list is kept.
 pub struct Meter {
     mounts: PathWatch,
     listed: Option<(Instant, Vec<Mounted>)>,

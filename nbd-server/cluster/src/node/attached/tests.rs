@@ -49,7 +49,7 @@ impl Host {
         (host, socket)
     }
 
-    fn finding(&self) -> Finding {
+    fn finding(&self) -> Problem {
         self.used()[0].finding(&self.1, &self.1.nodes[0], None)
     }
 
@@ -126,7 +126,7 @@ fn the_commands_depend_on_where_the_primary_is() {
         let mut status = example();
         status.primary = primary.map(str::to_owned);
         let finding = host.used()[0].finding(&host.1, &host.1.nodes[0], Some(&status));
-        finding.remedy.split_once("run: ").unwrap().1.to_owned()
+        finding.commands().last().unwrap().to_owned()
     };
     let away = "umount '/srv/my pbx' && replctl detach /dev/nbd0";
     let back = "replctl --node node-a attach --block-size 512 db /dev/nbd0 \
@@ -376,7 +376,7 @@ fn an_unused_plain_device_is_a_notice_and_returns_through_its_unit() {
     assert_eq!(host.finding().severity, Severity::Notice);
     let commands = "run: replctl detach /dev/nbd0 && systemctl stop nbd@nbd0 && systemctl start \
                     repld@pbx && replctl --node node-a promote && systemctl start nbd@nbd0";
-    assert!(host.finding().remedy.ends_with(commands));
+    assert!(host.finding().remedy().ends_with(commands));
 }
 
 #[test]
@@ -386,7 +386,7 @@ fn a_partition_is_mounted_again_by_its_own_name() {
     host.write("sys/block/nbd0/nbd0p1/dev", "43:1");
     host.write("proc/self/mountinfo", "30 1 43:1 / /a rw - ext4 x rw");
     let commands = "/dev/nbd0 && udevadm settle && mount -o _netdev /dev/nbd0p1 /a";
-    assert!(host.finding().remedy.ends_with(commands));
+    assert!(host.finding().remedy().ends_with(commands));
 }
 
 #[test]
@@ -401,7 +401,11 @@ fn under_pacemaker_the_steps_by_hand_come_last_and_name_their_condition() {
         ["crm_resource", "crm_mon", "umount"]
     );
     assert!(finding.advice[2].text.starts_with("only if Pacemaker"));
-    assert!(finding.remedy.contains("--refresh") && !finding.remedy.contains("umount"));
+    assert!(
+        finding
+            .remedy()
+            .starts_with("on node-a, let Pacemaker check")
+    );
 }
 
 #[test]

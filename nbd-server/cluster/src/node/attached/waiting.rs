@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::holder::{self, Report};
 use super::{Holder, Recorded, records, replctl_on, with_pacemaker_first};
 use crate::admin::advice::Action;
-use crate::admin::{Advice, Code, Finding, Severity, Status};
+use crate::admin::{Advice, Code, Problem, Status};
 use crate::config::{Config, Node};
 use crate::host::lossy;
 use crate::host::shell::quoted;
@@ -86,7 +86,7 @@ impl HeldDevice {
         (!(report.connected && leads_to_primary)).then_some(Fault::Unreached(primary))
     }
 
-    pub fn finding(&self, fault: Fault<'_>, config: &Config, node: &Node) -> Finding {
+    pub fn finding(&self, fault: Fault<'_>, config: &Config, node: &Node) -> Problem {
         let (name, device) = (&node.name, quoted(&self.path.display().to_string()));
         let subject = format!("{device} (volume {}) on {name}", quoted(&self.volume));
         let waiting = |cause: &str| (Code::MountWaits, format!("I/O of {subject} waits: {cause}"));
@@ -133,8 +133,7 @@ impl HeldDevice {
                 (waiting(&cause), steps)
             }
         };
-        let finding =
-            Finding::new(code, Severity::Degraded, text, remedy(&advice)).with_advice(advice);
+        let finding = Problem::warning(code, text).with(advice);
         // Continuing a holder changes nothing that Pacemaker manages, and avoids a restart.
         let is_leftover = matches!(fault, Fault::Unreached(primary) if primary != name);
         if has_pacemaker && !is_leftover && !matches!(fault, Fault::HolderStopped { .. }) {
@@ -190,18 +189,6 @@ impl HeldDevice {
             )
         }
     }
-}
-
-/// Returns the steps as the text of [`Finding::remedy`].
-pub(super) fn remedy(steps: &[Advice]) -> String {
-    Vec::from_iter(steps.iter().map(sentence)).join("; ")
-}
-
-fn sentence(step: &Advice) -> String {
-    let command = step.command.as_ref().map(|command| format!(": {command}"));
-    let loses = step.loses.as_ref().map(|what| format!(" (loses {what})"));
-    let (command, loses) = (command.unwrap_or_default(), loses.unwrap_or_default());
-    format!("on {} {}{loses}{command}", step.host, step.text)
 }
 
 #[cfg(test)]

@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use repl_base::system::mutex::lock;
 use repl_base::system::step::{self, Cancel};
-use repl_cluster::admin::problem::Problem;
-use repl_cluster::admin::{Code, Finding, Severity};
+use repl_cluster::admin::Code;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::bounded;
 use repl_cluster::host::path_watch::PathWatch;
@@ -57,7 +57,7 @@ struct Board {
     /// The one that runs the service.
     active: Option<String>,
     edits: Vec<Outline>,
-    of_carrier: Vec<Finding>,
+    of_carrier: Vec<Problem>,
     of_surveyor: FilesReport,
     /// The two results, joined.
     report: FilesReport,
@@ -215,10 +215,9 @@ impl Files {
                 self.node.name
             );
             let remedy = "repair the mount that hangs; dmesg may name it";
-            report.findings.insert(
-                0,
-                Finding::new(Code::NotCarried, Severity::Degraded, text, remedy),
-            );
+            report
+                .findings
+                .insert(0, Problem::warning(Code::NotCarried, text).fix(remedy));
             report = report.bounded();
         }
         report

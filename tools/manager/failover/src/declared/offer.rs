@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use repl_base::system::mutex::lock;
 use repl_base::system::step;
-use repl_cluster::admin::{Code, Finding, Severity};
+use repl_cluster::admin::{Code, Problem, Severity};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::ticks;
 use repl_cluster::manager::admin::offer::{OfferReport, Standing, Task, Work};
@@ -118,14 +118,11 @@ impl OfferWatch {
         }
         board.situation.own = own;
         let mut offer = board.report.clone();
-        let is_former = |found: &Finding| found.code() == Some(Code::LastChoice);
+        let is_former = |found: &Problem| found.is(Code::LastChoice);
         let findings = &mut offer.findings;
         if report.phase != Phase::Running {
             findings.retain(|found| found.severity == Severity::Notice || is_former(found));
-        } else if findings
-            .iter()
-            .any(|own| own.code() == Some(Code::NotOffered))
-        {
+        } else if findings.iter().any(|own| own.is(Code::NotOffered)) {
             findings.retain(|found| !is_former(found));
         }
         if board.turn_began.is_some_and(|at| at.elapsed() > HUNG_TIME) {
@@ -139,7 +136,7 @@ impl OfferWatch {
 
 /// Returns the findings about the present run and about the last one. Each report shows only one of
 /// the two kinds, so the verdict has no gap when a run ends.
-fn faults(config: &Config, record: &Record, host: &str, mark: &FailureMark) -> Vec<Finding> {
+fn faults(config: &Config, record: &Record, host: &str, mark: &FailureMark) -> Vec<Problem> {
     let mut found = findings::losses(config, record, host);
     found.extend(findings::last_choice(config, record, host, mark.is_set()));
     found
@@ -191,7 +188,7 @@ impl Worker {
         found.extend(self.copy.fault(&self.node).map(notice));
         let faults = found
             .iter()
-            .filter(|new| new.severity != Severity::Notice && new.code() != Some(Code::LastChoice));
+            .filter(|new| new.severity != Severity::Notice && !new.is(Code::LastChoice));
         for new in faults.filter(|new| !old.findings.contains(new)) {
             say(&format!("warning: {new}"));
         }

@@ -20,7 +20,7 @@ use repl_base::system::paths::real;
 use repl_base::system::step::{self, Cancel};
 use repl_base::system::systemd::{self, Properties, Property, SYSTEMCTL};
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::say;
 use repl_service::systems::roots;
@@ -356,14 +356,14 @@ pub fn problems(service: &ServiceConfig) -> Vec<Problem> {
     {
         found.push(risk(
             "fail2ban cannot start on this host's own files, so none of its jails covers a standby",
-            "Run fail2ban-client --test, and create each log that it misses.",
+            "run fail2ban-client --test, and create each log that it misses",
         ));
     }
     found
 }
 
 fn risk(seen: impl Into<String>, remedy: impl AsRef<str>) -> Problem {
-    Problem::warning(Code::RiskyHost, seen).fix_after(". ", remedy)
+    Problem::warning(Code::RiskyHost, seen).fix(remedy)
 }
 
 /// Names each jail that would ban the probe after a reload of fail2ban.
@@ -375,7 +375,7 @@ fn jail_problems(service: &ServiceConfig) -> Vec<Problem> {
     };
     let banning = jails.filter(|(_, jail)| jail.bans_probe() && service.probe.is_some());
     Vec::from_iter(banning.map(|(name, _)| {
-        let remedy = format!("Add {} to its ignoreip.", PROBE_SOURCES.join(" "));
+        let remedy = format!("add {} to its ignoreip", PROBE_SOURCES.join(" "));
         risk(
             format!("the jail {name} of fail2ban can ban the probe"),
             remedy,

@@ -10,7 +10,7 @@ use repl_base::Failure;
 use repl_base::system::signals;
 use repl_base::ui::help::seconds;
 use repl_base::ui::output::say;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::{Config, Node};
 use repl_cluster::manager::admin::offer::Work;
 use repl_cluster::manager::admin::service::ServiceReport;
@@ -181,12 +181,13 @@ fn record(nodes: &Nodes<'_>, home: &str, args: &DrillArgs) -> Result<Vec<String>
 fn unmentioned(faults: &[Problem], earlier: &[String]) -> Vec<String> {
     let all = faults
         .iter()
-        .map(|own| format!("known before the drill: {}.", own.seen));
+        .map(|own| format!("known before the drill: {}.", own.text));
     all.filter(|warning| !earlier.contains(warning)).collect()
 }
 
 fn warnings(nodes: &Nodes<'_>, home: &str) -> Vec<String> {
-    let mut warnings = local::warnings(nodes.config, nodes.here, home);
+    let local = local::warnings(nodes.config, nodes.here, home);
+    let mut warnings = Vec::from_iter(local.iter().map(Problem::to_string));
     let answers = nodes.ask();
     warnings.extend(unmentioned(&faults::all(nodes.config, &answers), &[]));
     // The route is free only if all hosts have lost the same networks.
@@ -258,10 +259,7 @@ fn route(nodes: &Nodes<'_>) -> Result<Vec<String>, Failure> {
     }
     let differences = answers.judge(nodes.config).differences;
     match differences.iter().find(|found| found.is_one_way()) {
-        Some(found) => refuse(&format!(
-            "the service could not move back: {}",
-            found.finding()
-        )),
+        Some(found) => refuse(&format!("the service could not move back: {}", found)),
         None => Ok(hosts),
     }
 }

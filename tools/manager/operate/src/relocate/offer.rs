@@ -5,7 +5,7 @@ use std::time::Duration;
 use repl_base::Failure;
 use repl_base::system::programs::{poll, wait_until, within};
 use repl_base::ui::output::say;
-use repl_cluster::admin::{Code, Finding, Severity};
+use repl_cluster::admin::{Code, Problem, Severity};
 use repl_cluster::manager::admin::offer::{OfferReport, Task, Work};
 use repl_cluster::manager::admin::service::{Phase, ServiceReport, ServiceRequest};
 
@@ -30,16 +30,17 @@ fn offer_of(node: &NodeAnswer) -> Option<&OfferReport> {
     node.report()?.offer.as_ref()
 }
 
-fn losses(offer: &OfferReport) -> impl Iterator<Item = &Finding> {
-    offer.findings.iter().filter(|found| {
-        found.code() == Some(Code::NotOffered) && found.severity != Severity::Notice
-    })
+fn losses(offer: &OfferReport) -> impl Iterator<Item = &Problem> {
+    offer
+        .findings
+        .iter()
+        .filter(|found| found.is(Code::NotOffered) && found.severity != Severity::Notice)
 }
 
 /// Returns the findings of a host that `service accept` ends.
-fn acceptable(node: &NodeAnswer) -> Vec<&Finding> {
+fn acceptable(node: &NodeAnswer) -> Vec<&Problem> {
     let all = offer_of(node).into_iter().flat_map(|own| &own.findings);
-    let former = all.filter(|found| found.code() == Some(Code::LastChoice));
+    let former = all.filter(|found| found.is(Code::LastChoice));
     offer_of(node)
         .into_iter()
         .flat_map(losses)

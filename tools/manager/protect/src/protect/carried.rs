@@ -110,7 +110,7 @@ pub(super) fn await_comparison(job: &Job<'_>) {
 /// Warns of the edits that nothing will report after a revert.
 pub(super) fn unused_edits(job: &Job<'_>) -> Option<String> {
     let mut findings = job.report()?.files.findings.into_iter();
-    let found = findings.find(|finding| finding.code() == Some(Code::UnusedEdit))?;
+    let found = findings.find(|finding| finding.is(Code::UnusedEdit))?;
     Some(format!(
         "{}, and nothing reports that afterwards. See `{}` first.",
         found.text,
@@ -132,7 +132,7 @@ pub(super) fn bring_back(job: &Job<'_>) {
     };
     if carry::is_in_use(job.node, &job.service.carry) {
         let faults = install(&job.service.carry)
-            .map(|faults| Vec::from_iter(faults.into_iter().map(|fault| fault.seen)));
+            .map(|faults| Vec::from_iter(faults.into_iter().map(|fault| fault.text)));
         // A pass without paths still puts the jobs back.
         let warnings = faults.inspect_err(|_| drop(install(&[])));
         super::warn(

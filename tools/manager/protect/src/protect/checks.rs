@@ -6,6 +6,7 @@ use repl_base::Failure;
 use repl_base::system::tree::TreeStats;
 use repl_base::system::{anchor, mounts, programs};
 use repl_check::Plan;
+use repl_cluster::admin::{Code, Problem};
 use repl_cluster::config::size;
 use repl_cluster::manager::config::service::{VirtualAddress, full_unit_name};
 use repl_service::{shares, systems};
@@ -90,7 +91,7 @@ pub(super) fn volumes(job: &Job<'_>) -> Result<(), Failure> {
 }
 
 /// Runs the rows of `protect` in the table of observers. A standby never `has_data`.
-pub(super) fn observe(job: &Job<'_>, has_data: bool) -> Vec<String> {
+pub(super) fn observe(job: &Job<'_>, has_data: bool) -> Vec<Problem> {
     let plan = Plan {
         service: &job.service,
         spares: &Vec::from_iter(job.record.spares.values().flatten().copied()),
@@ -100,7 +101,7 @@ pub(super) fn observe(job: &Job<'_>, has_data: bool) -> Vec<String> {
 }
 
 /// Returns the settings and the files that would not follow the service to another host.
-pub(super) fn warnings(job: &Job<'_>, stats: &TreeStats) -> Vec<String> {
+pub(super) fn warnings(job: &Job<'_>, stats: &TreeStats) -> Vec<Problem> {
     let mut warnings = observe(job, true);
     // Packages install the same files on every host.
     let mut shared = job.directories();
@@ -111,7 +112,8 @@ pub(super) fn warnings(job: &Job<'_>, stats: &TreeStats) -> Vec<String> {
         .iter()
         .filter(|(_, to)| !shared.iter().any(|dir| to.starts_with(dir)));
     warnings.extend(outside.take(LINKS_MAX).map(|(link, to)| {
-        format!("{link:?} is a link to {to:?}, which is not replicated. Add that with --directory.")
+        let text = format!("{link:?} is a link to {to:?}, which is not replicated");
+        Problem::warning(Code::NotReplicated, text).fix("add that with --directory")
     }));
     warnings
 }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use repl_cluster::admin::Problem;
 use repl_cluster::manager::admin::inventory::Step as Stage;
 use repl_cluster::manager::config::service::VolumeMount;
 use serde::{Deserialize, Serialize};
@@ -110,7 +111,7 @@ pub(super) struct Peer {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Survey {
     pub(super) summary: String,
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Vec<Problem>,
     /// The subjects of the operator's tasks in a short summary. `None` with the full summary.
     pub(super) tasks: Option<Vec<String>>,
     /// The text that the config gets.

@@ -6,6 +6,7 @@ use repl_base::Failure;
 use repl_base::procedure::check_interrupt;
 use repl_base::system::tree::TreeStats;
 use repl_cluster::admin::client::status_of;
+use repl_cluster::admin::{Code, warnings};
 use repl_cluster::config::size;
 use repl_cluster::manager::admin::service::Phase;
 use repl_service::hosts::Others;
@@ -112,15 +113,21 @@ pub(super) fn survey(
         warnings: [
             checks::warnings(job, &stats),
             // The short screen has these among its tasks.
-            Vec::from_iter(checks::own_addresses(job).filter(|_| !args.is_brief())),
+            warnings(
+                Code::BadAddress,
+                checks::own_addresses(job).filter(|_| !args.is_brief()),
+            ),
             super::local_dirs::warnings(job)?,
             running::warnings(job),
-            Vec::from_iter(super::dependents::warning(&job.service.units)?),
+            warnings(
+                Code::RiskyHost,
+                super::dependents::warning(&job.service.units)?,
+            ),
             network::warnings(&job.service),
             local.warnings,
-            Vec::from_iter(no_undo),
-            of_spares,
-            of_settings,
+            warnings(Code::NoUndo, no_undo),
+            warnings(Code::NoSparePath, of_spares),
+            warnings(Code::RiskySetting, of_settings),
         ]
         .concat(),
         mounts: job.service.mounts.clone(),

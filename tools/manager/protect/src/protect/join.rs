@@ -6,6 +6,7 @@ use repl_base::Failure;
 use repl_base::nodes::queries::{ask_all, has_missed_revert};
 use repl_base::system::programs::{wait_until, within};
 use repl_base::system::tree::TreeStats;
+use repl_cluster::admin::{Code, warnings};
 use repl_cluster::manager::admin::inventory::awaits_protect;
 use repl_service::hosts::{Host, Others};
 use repl_service::local::Local;
@@ -65,26 +66,26 @@ pub(super) fn survey(
         return Ok(());
     }
     let mut dropped = dropped_directories(job);
-    let mut warnings = Vec::from_iter(dropped.iter().map(|dir| {
-        format!(
+    let mut found = warnings(Code::NotReplicated, dropped.iter().map(|dir| {
+format!(
             "{dir:?} leaves this config, and stays replicated only if the volume lists it. To keep \
              it, add it to [service] on the Primary first."
         )
     }));
     dropped.retain(|dir| job.record.uncopied.directories.contains(dir));
-    warnings.extend(no_sqlite);
-    warnings.extend(super::dependents::warning(&job.service.units)?);
-    warnings.extend(checks::observe(job, false));
-    warnings.extend(super::local_dirs::warnings(job)?);
-    warnings.extend(carried::losses(job));
+    found.extend(warnings(Code::NoProgram, no_sqlite));
+    found.extend(warnings(
+        Code::RiskyHost,
+        super::dependents::warning(&job.service.units)?,
+    ));
+    found.extend(checks::observe(job, false));
+    found.extend(super::local_dirs::warnings(job)?);
+    found.extend(warnings(Code::NotCarried, carried::losses(job)));
     policy::choose(job, Some(model))?;
-    warnings.extend(super::undo_file::choose(job, args.undo_size, Some(model))?);
-    warnings.extend(spare_path::choose(
-        job,
-        others,
-        Some(model),
-        args.no_spare_path,
-    )?);
+    let no_undo = super::undo_file::choose(job, args.undo_size, Some(model))?;
+    found.extend(warnings(Code::NoUndo, no_undo));
+    let of_spares = spare_path::choose(job, others, Some(model), args.no_spare_path)?;
+    found.extend(warnings(Code::NoSparePath, of_spares));
     let summary = format!(
         "{} has protected this service. The files of {me} stay, but are not used.\n\n{}{}",
         other.name,
@@ -98,7 +99,7 @@ pub(super) fn survey(
             .is_some_and(|report| report.files.stamp.is_some());
     let mut survey = Survey {
         summary,
-        warnings: [warnings, local.warnings].concat(),
+        warnings: [found, local.warnings].concat(),
         is_configured: facts.survey.is_configured,
         units: job.note_units()?,
         has_footprint,

@@ -10,7 +10,7 @@ use repl_base::Failure;
 use repl_base::system::confined;
 use repl_base::system::mounts::{self, Mounted};
 use repl_base::system::tree::{self, TreeStats, cannot};
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::{self, Code, Problem};
 use repl_cluster::host::mount_table::Mount;
 use repl_service::shares;
 
@@ -65,7 +65,7 @@ fn name(mount: &Mount) -> String {
 }
 
 /// Describes all that the volumes will hide or weaken on this host, and the mounts that stay.
-pub(super) fn warnings(job: &Job<'_>) -> Result<Vec<String>, Failure> {
+pub(super) fn warnings(job: &Job<'_>) -> Result<Vec<Problem>, Failure> {
     let stays = |mount: &Mount| {
         format!(
             "{} stays mounted on {:?}, and is neither replicated nor in the backups. Mount it on \
@@ -88,7 +88,7 @@ pub(super) fn warnings(job: &Job<'_>) -> Result<Vec<String>, Failure> {
             warnings.extend(hidden(table, &dir));
             warnings.extend(weakened(job, &dir));
         }
-        Ok(warnings)
+        Ok(admin::warnings(Code::NotReplicated, warnings))
     })
 }
 
@@ -163,7 +163,7 @@ fn weakened(job: &Job<'_>, dir: &Path) -> Option<String> {
 }
 
 /// Refuses a revert whose copy cannot succeed. Describes its effect on shares.
-pub(super) fn check_return(job: &Job<'_>) -> Result<Vec<String>, Failure> {
+pub(super) fn check_return(job: &Job<'_>) -> Result<Vec<Problem>, Failure> {
     let can_measure = volume::is_all_bound(job) && job.record.asides.is_empty();
     uncovered(job, |table| {
         let mut warnings = Vec::new();
@@ -190,7 +190,7 @@ pub(super) fn check_return(job: &Job<'_>) -> Result<Vec<String>, Failure> {
         if can_measure {
             check_room(job, table)?;
         }
-        Ok(warnings)
+        Ok(admin::warnings(Code::NotReplicated, warnings))
     })
 }
 

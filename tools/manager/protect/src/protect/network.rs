@@ -2,6 +2,7 @@
 
 use repl_base::Failure;
 use repl_base::system::programs::{ask, change};
+use repl_cluster::admin::{self, Code, Problem};
 use repl_cluster::manager::config::service::{ServiceConfig, VirtualAddress};
 use repl_failover::{announce, interfaces, source};
 
@@ -88,8 +89,9 @@ pub(super) fn source_text(service: &ServiceConfig) -> &'static str {
 }
 
 /// Warns of a gateway that does not answer, and of unsuitable routers.
-pub(super) fn warnings(service: &ServiceConfig) -> Vec<String> {
-    [super::gateways::warnings(service), router_warnings(service)].concat()
+pub(super) fn warnings(service: &ServiceConfig) -> Vec<Problem> {
+    let texts = [super::gateways::warnings(service), router_warnings(service)];
+    admin::warnings(Code::NoGateway, texts.concat())
 }
 
 /// Warns of each router that does not lead back to a virtual address.

@@ -5,6 +5,8 @@ use std::time::Duration;
 use repl_base::Failure;
 use repl_base::nodes::idle::{self, IdleWait};
 use repl_base::procedure::check_interrupt;
+use repl_base::ui::status::warning;
+use repl_cluster::admin::{Code, Problem};
 use repl_cluster::manager::admin::service::CallCount;
 use repl_failover::count_calls;
 use repl_service::audit::{self, Stance, Subject};
@@ -42,7 +44,7 @@ pub(super) fn check(job: &Job<'_>) -> Result<(), Failure> {
 }
 
 /// Describes the data that the service writes outside the directories of the plan.
-pub(super) fn warnings(job: &Job<'_>) -> Vec<String> {
+pub(super) fn warnings(job: &Job<'_>) -> Vec<Problem> {
     findings(&subject(job))
 }
 
@@ -51,21 +53,18 @@ pub(super) fn report(job: &Job<'_>, args: &ProtectArgs) {
     let subject = Subject::current(&job.service, &job.node.run_dir)
         .transpose()
         .filter(|_| !args.undo);
-    let found =
-        subject.map(|subject| subject.map_or_else(|why| vec![why], |known| findings(&known)));
+    let found = subject.map(|subject| subject.map_or_else(unaudited, |known| findings(&known)));
     for finding in found.into_iter().flatten() {
-        say(&format!("\nWarning: {finding}"));
+        say(&format!("\n{}", warning(&finding).trim_end()));
     }
 }
 
-fn findings(subject: &Subject) -> Vec<String> {
-    match subject.audit() {
-        Ok(findings) => findings
-            .iter()
-            .map(|finding| format!("{finding}."))
-            .collect(),
-        Err(why) => vec![why],
-    }
+fn findings(subject: &Subject) -> Vec<Problem> {
+    subject.audit().unwrap_or_else(unaudited)
+}
+
+fn unaudited(why: String) -> Vec<Problem> {
+    vec![Problem::warning(Code::NotReplicated, why)]
 }
 
 /// Waits for a moment without calls. The operator has accepted their end, so the limit only ends the

@@ -5,6 +5,7 @@ use std::path::Path;
 use repl_base::Failure;
 use repl_cluster::admin::Role;
 use repl_cluster::admin::client::status_of;
+use repl_cluster::admin::{Code, warnings};
 use repl_cluster::manager::admin::inventory::Step;
 use repl_cluster::manager::config::service::VolumeMount;
 use repl_failover::watchers;
@@ -23,8 +24,12 @@ use super::{
 /// Runs all checks.
 pub(super) fn survey(job: &mut Job<'_>, route: Route) -> Result<Survey, Failure> {
     let mut survey = reload::survey(job, Edit::Removal)?;
-    survey.warnings.extend(undo_file::loss(job));
-    survey.warnings.extend(carried::unused_edits(job));
+    survey
+        .warnings
+        .extend(warnings(Code::NoUndo, undo_file::loss(job)));
+    survey
+        .warnings
+        .extend(warnings(Code::UnusedEdit, carried::unused_edits(job)));
     survey.has_only_mounts = job.directories().is_empty();
     match route {
         // Only `repld` knows that this host is not the Primary.
@@ -44,19 +49,22 @@ pub(super) fn survey(job: &mut Job<'_>, route: Route) -> Result<Survey, Failure>
 fn check_return(job: &Job<'_>, survey: &mut Survey) -> Result<(), Failure> {
     checks::programs(job, &["rsync", "blkid"])?;
     checks::directories(job)?;
-    let (me, mounts, warnings) = (&job.node.name, &job.service.mounts, &mut survey.warnings);
-    warnings.extend(local_dirs::check_return(job)?);
-    warnings.extend(job.service.addresses.iter().map(|address| {
-        format!(
-            "nothing manages {address} afterwards. If the phones use it, add it to the network \
+    let (me, mounts, found) = (&job.node.name, &job.service.mounts, &mut survey.warnings);
+    found.extend(local_dirs::check_return(job)?);
+    found.extend(warnings(
+        Code::Unprotected,
+        job.service.addresses.iter().map(|address| {
+            format!(
+                "nothing manages {address} afterwards. If the phones use it, add it to the network \
              settings of {me}, and then restart each server that binds it."
-        )
-    }));
-    warnings.extend(job.node.backup().map(|_| {
+            )
+        }),
+    ));
+    found.extend(warnings(Code::NoBackup, job.node.backup().map(|_| {
         "replctl backup no longer covers the service afterwards. Back it up in another way, and \
          remove [backup] on each host."
-            .to_owned()
-    }));
+.to_owned()
+})));
     survey.immutable.extend(local_dirs::immutable(job)?);
     // The mount of an interrupted run may have lost its server.
     let is_mounted = |mount: &VolumeMount| {

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use repl_base::system::step;
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::host::bounded;
 use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::containers::{self, Engine};

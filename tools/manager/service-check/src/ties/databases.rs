@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::systems::{self, places};
 use servers::{Durability, Profile, key_and_value};

@@ -6,7 +6,7 @@ use std::path::Path;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::paths::{entries_in, real};
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::files::class::is_below;
 use repl_service::systems::roots;

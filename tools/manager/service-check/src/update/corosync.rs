@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::bounded;
 use repl_cluster::tls::identity::replctl;

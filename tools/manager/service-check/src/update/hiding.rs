@@ -2,8 +2,8 @@
 
 use repl_base::system::systemd::{self, Property};
 use repl_base::ui::help::MANUAL_DIR;
+use repl_cluster::admin::Problem;
 use repl_cluster::admin::Status;
-use repl_cluster::admin::problem::Problem;
 use repl_cluster::config::Config;
 use repl_cluster::host::shell::quoted;
 use repl_service::update_step;
@@ -68,10 +68,10 @@ fn decide(unit: &str, facts: Facts) -> Option<Problem> {
             format!("systemctl start {0}.path {0}.service", quoted(unit)),
         )
     } else {
-        let remedy = "If a store was mounted, first save its files as in replctl explain \
+        let remedy = "if a store was mounted, first save its files as in replctl explain \
                       exposed-store. Then start repld: the stores are hidden once it has \
                       recognised them";
-        update_step::new(text).fix_after(". ", remedy)
+        update_step::new(text).fix(remedy)
     })
 }
 

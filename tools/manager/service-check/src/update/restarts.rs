@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_service::update_step;
 use replicator::wire::hello::FEATURE_LEVEL;
 

@@ -1,7 +1,7 @@
 //! Finds a target of the admin's `[failover]` that a shutdown would stop too early.
 
 use repl_base::system::systemd::{self, Properties, Property, UNITS_DIR};
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::{Config, Service};
 use repl_service::update_step;
 

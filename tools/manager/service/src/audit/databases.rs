@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use repl_base::Failure;
 use repl_cluster::config::size;
 
-use super::{Finding, Scene, Stance, finding, unaudited};
+use super::{Problem, Scene, Stance, finding, unaudited};
 use crate::holes::{self, Holes};
 
 /// The databases that may have holes. Only a copy makes them, so one search serves a whole run.
@@ -13,7 +13,7 @@ use crate::holes::{self, Holes};
 pub(super) struct Suspects(Option<Vec<PathBuf>>);
 
 impl Suspects {
-    pub(super) fn findings(&mut self, scene: &Scene) -> Result<Vec<Finding>, String> {
+    pub(super) fn findings(&mut self, scene: &Scene) -> Result<Vec<Problem>, String> {
         if scene.subject.stance != Stance::Active {
             return Ok(Vec::new());
         }
@@ -22,7 +22,7 @@ impl Suspects {
         Ok(findings)
     }
 
-    fn examine(&self, scene: &Scene) -> Result<Vec<(PathBuf, Finding)>, Failure> {
+    fn examine(&self, scene: &Scene) -> Result<Vec<(PathBuf, Problem)>, Failure> {
         let mut databases = self.0.clone().unwrap_or_default();
         if self.0.is_none() {
             for mount in &scene.subject.declared.mounts {

@@ -11,7 +11,7 @@ use repl_cluster::host::shell::quoted;
 
 use super::pace::Pace;
 use super::places::{Place, Side, Table, is_scratch};
-use super::{Finding, Scene, Stance, finding};
+use super::{Problem, Scene, Stance, finding};
 use crate::containers::Container;
 use crate::files::class::is_below;
 use crate::shares;
@@ -43,7 +43,7 @@ pub(super) fn unreplicated(scene: &Scene, path: &Path) -> Option<PathBuf> {
 }
 
 /// Checks the links of `[service]`, and the settings of its containers. Each host has its own.
-pub(super) fn required(scene: &Scene) -> Vec<Finding> {
+pub(super) fn required(scene: &Scene) -> Vec<Problem> {
     let mut findings = Vec::new();
     let links = scene.subject.declared.links.iter();
     for link in links.filter(|link| unreplicated(scene, link).is_some()) {
@@ -93,7 +93,7 @@ pub(super) fn required(scene: &Scene) -> Vec<Finding> {
 }
 
 /// Reports the volumes that an image's `VOLUME` or a bare `-v PATH` has made. Each host has its own.
-fn anonymous_volumes(scene: &Scene, container: &Container) -> Vec<Finding> {
+fn anonymous_volumes(scene: &Scene, container: &Container) -> Vec<Problem> {
     let name = container.name().name;
     let describe = |path: &Path| {
         let text = format!(
@@ -115,7 +115,7 @@ fn anonymous_volumes(scene: &Scene, container: &Container) -> Vec<Finding> {
 }
 
 /// Reports a service of containers of which none mounts any directory.
-fn without_mounts(scene: &Scene) -> Option<Finding> {
+fn without_mounts(scene: &Scene) -> Option<Problem> {
     let declared = &scene.subject.declared;
     let dir = bound_directories(declared).next()?;
     let bare = Vec::from_iter(scene.listed_containers().filter(|container| {
@@ -133,7 +133,7 @@ fn without_mounts(scene: &Scene) -> Option<Finding> {
 }
 
 /// Checks the directories that the programs will use after their next start on this host.
-pub(super) fn configured(scene: &Scene) -> Result<Vec<Finding>, String> {
+pub(super) fn configured(scene: &Scene) -> Result<Vec<Problem>, String> {
     let (units, stance) = (scene.units.all(), scene.subject.stance);
     let mut named = match stance {
         Stance::Unprotected => return Ok(Vec::new()),
@@ -173,7 +173,7 @@ pub(super) fn configured(scene: &Scene) -> Result<Vec<Finding>, String> {
 }
 
 /// Finds the links and mounts that lead out of the mounted volumes.
-pub(super) fn escaping(scene: &Scene) -> Vec<Finding> {
+pub(super) fn escaping(scene: &Scene) -> Vec<Problem> {
     if scene.subject.stance != Stance::Active {
         return Vec::new();
     }
@@ -220,7 +220,7 @@ pub(super) fn escaping(scene: &Scene) -> Vec<Finding> {
 }
 
 /// Finds the mounts inside the directories that a volume hides, or will hide at the next start.
-pub(super) fn covered(scene: &Scene) -> Vec<Finding> {
+pub(super) fn covered(scene: &Scene) -> Vec<Problem> {
     let (table, declared) = (&scene.layout.table, &scene.subject.declared);
     let is_volume = |place: Place| scene.layout.side(&place) == Side::Volume;
     let judge = |mount: &Mount| {
@@ -245,7 +245,7 @@ pub(super) fn covered(scene: &Scene) -> Vec<Finding> {
 }
 
 /// Finds the links and files that another account has put in the place of a standby's directories.
-pub(super) fn obstructed(scene: &Scene) -> Vec<Finding> {
+pub(super) fn obstructed(scene: &Scene) -> Vec<Problem> {
     let table = &scene.layout.table;
     let dirs = roots(&scene.subject.declared)
         .filter(|dir| scene.subject.stance == Stance::Standby && !table.may_hang(&table.real(dir)));

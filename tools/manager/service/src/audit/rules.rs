@@ -12,7 +12,7 @@ use super::super::containers::{Container, DOCKER_UNIT, Engine, unchecked};
 use super::asterisk::{self, Launch};
 use super::places::{Place, Side, is_scratch};
 use super::processes::{OpenFile, Process};
-use super::{Finding, Scene, Stance, Stray, finding};
+use super::{Problem, Scene, Stance, Stray, finding};
 use crate::files::class::is_below;
 
 /// The starts of the names of programs that hold files or ports for others, and run on every host.
@@ -189,7 +189,7 @@ impl Scene {
     }
 
     /// Returns one finding for each program or container that has any.
-    pub(super) fn process_findings(&self) -> Vec<Finding> {
+    pub(super) fn process_findings(&self) -> Vec<Problem> {
         let mut named = BTreeSet::new();
         let judge = |process: &Process| {
             let finding = self.misplaced(process).or_else(|| self.leak(process))?;
@@ -197,17 +197,21 @@ impl Scene {
                 .insert(process.container.clone().unwrap_or(process.name.clone()))
                 .then_some(finding)
         };
-        let silent = self.silent_engines.iter().map(|(engine, why)| Finding {
-            text: unchecked(why),
-            remedy: format!("start or repair {engine}"),
-            command: (*engine == Engine::Docker)
-                .then(|| "systemctl enable --now docker".to_owned()),
+        let silent = self.silent_engines.iter().map(|(engine, why)| {
+            let (problem, step) = (
+                finding(unchecked(why), ""),
+                format!("start or repair {engine}"),
+            );
+            match engine {
+                Engine::Docker => problem.run(&step, "systemctl enable --now docker"),
+                _ => problem.fix(step),
+            }
         });
         self.candidates().filter_map(judge).chain(silent).collect()
     }
 
     /// Reports a process that runs on the local copy, or where it must not run.
-    fn misplaced(&self, process: &Process) -> Option<Finding> {
+    fn misplaced(&self, process: &Process) -> Option<Problem> {
         let (tie, stance) = (self.tie(process), self.subject.stance);
         if stance == Stance::Unprotected || process.launch == Some(Launch::Console) {
             return None;
@@ -267,11 +271,7 @@ impl Scene {
             ),
             _ => ("stop it".to_owned(), stop),
         };
-        Some(Finding {
-            text: format!("{} {fault}", self.label(process)),
-            remedy,
-            command: Some(command),
-        })
+        Some(finding(format!("{} {fault}", self.label(process)), "").run(&remedy, command))
     }
 
     /// Whether the probe asks a virtual address. Another probe may ask a program of the host.
@@ -330,14 +330,14 @@ impl Scene {
             .map(|file| &file.path)
     }
 
-    fn leak(&self, process: &Process) -> Option<Finding> {
+    fn leak(&self, process: &Process) -> Option<Problem> {
         self.leaked_files(process)
             .next()
             .map(|file| self.describe_leak(process, "writes", file))
     }
 
     /// Returns each leaked file that has the same path on the host, and its finding once it is closed.
-    pub(super) fn leaks(&self) -> impl Iterator<Item = (PathBuf, Finding)> {
+    pub(super) fn leaks(&self) -> impl Iterator<Item = (PathBuf, Problem)> {
         let on_host = self
             .candidates()
             .filter(|process| process.container.is_none());
@@ -366,7 +366,7 @@ impl Scene {
         leaks.collect()
     }
 
-    fn describe_leak(&self, process: &Process, verb: &str, file: &Path) -> Finding {
+    fn describe_leak(&self, process: &Process, verb: &str, file: &Path) -> Problem {
         let dir = directory_of(file);
         let remedy = match process.container {
             Some(_) => format!(

@@ -25,7 +25,7 @@ use super::databases::Suspects;
 use super::open_files::OpenFiles;
 use super::pace::Pace;
 use super::places::is_standby;
-use super::{Finding, Scene, Scope, Stance, Subject, asterisk, evict, finding, paths};
+use super::{Problem, Scene, Scope, Stance, Subject, asterisk, evict, finding, paths};
 use crate::say;
 
 /// The pause between two audits. After a change it is short, and then doubles.
@@ -63,7 +63,7 @@ pub fn sweep(record: &Record, grace: Duration, is_late: Cancel<'_>) {
 #[derive(Default)]
 struct Latest {
     /// The result of the last audit, unless the service has started or stopped since.
-    result: Option<(Stance, Vec<Finding>)>,
+    result: Option<(Stance, Vec<Problem>)>,
     /// The start of the audit in progress, or of the first of those that have failed in a row.
     began: Option<Instant>,
     /// Why the last audit has failed.
@@ -71,7 +71,7 @@ struct Latest {
 }
 
 /// The findings of one audit. `None` if the service has started or stopped meanwhile.
-type Outcome = Result<Option<(Stance, Vec<Finding>)>, String>;
+type Outcome = Result<Option<(Stance, Vec<Problem>)>, String>;
 
 /// Repeats the audit on a thread, until all clones are dropped.
 #[derive(Clone)]
@@ -152,7 +152,7 @@ struct Watcher {
     declared: ServiceConfig,
     /// One file that the service has written in each local directory, by its remedy. A recording is
     /// open only during its call, but its finding must stay.
-    leaks: BTreeMap<String, (PathBuf, Finding)>,
+    leaks: BTreeMap<String, (PathBuf, Problem)>,
     databases: Suspects,
 }
 
@@ -255,13 +255,13 @@ impl Watcher {
         Ok((self.stance()? == Some(audited)).then_some((audited, findings)))
     }
 
-    fn add_earlier_leaks(&mut self, scene: &Scene, findings: &mut Vec<Finding>) {
+    fn add_earlier_leaks(&mut self, scene: &Scene, findings: &mut Vec<Problem>) {
         let is_active = scene.subject.stance == Stance::Active;
         self.leaks.retain(|_, (file, _)| {
             is_active && paths::unreplicated(scene, file).is_some_and(|file| file.exists())
         });
         for (remedy, (_, earlier)) in &self.leaks {
-            if findings.iter().all(|finding| finding.remedy != *remedy) {
+            if findings.iter().all(|finding| finding.remedy() != *remedy) {
                 findings.push(earlier.clone());
             }
         }
@@ -269,7 +269,7 @@ impl Watcher {
             .leaks()
             .take(FINDINGS_MAX.saturating_sub(self.leaks.len()))
         {
-            self.leaks.entry(leak.1.remedy.clone()).or_insert(leak);
+            self.leaks.entry(leak.1.remedy()).or_insert(leak);
         }
     }
 
@@ -324,12 +324,12 @@ fn publish(latest: &Mutex<Latest>, outcome: Outcome) -> bool {
     findings != known
 }
 
-fn hung() -> Finding {
+fn hung() -> Problem {
     let remedy = "repair the mount that hangs; dmesg may name it";
     finding("the audit of the service's files does not finish", remedy)
 }
 
-fn failed(text: String) -> Finding {
+fn failed(text: String) -> Problem {
     finding(text, "repair that, and repeat the audit with replctl check")
 }
 
@@ -349,7 +349,7 @@ mod tests {
             watch.add_to(&mut report);
             report.audit
         };
-        let found = vec![Finding::default()];
+        let found = vec![finding("a stray", "stop it")];
         after(Ok(Some((Stance::Active, found.clone()))));
         assert_eq!(after(Err("why".into())), found);
         *lock(&watch.latest).began.as_mut().unwrap() -= 2 * HUNG_TIME;

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::admin::{Code, Severity};
 use repl_cluster::config::Node;
 use repl_cluster::host::path_watch::PathWatch;

@@ -11,7 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use repl_base::system::anchor::Entry;
-use repl_cluster::admin::{Advice, Code, Finding, Severity};
+use repl_cluster::admin::{Advice, Code, Problem};
 use repl_cluster::config::Config;
 use repl_cluster::host::path_watch::PathWatch;
 use serde::{Deserialize, Serialize};
@@ -276,7 +276,7 @@ impl Edit {
     }
 }
 
-pub fn finding(config: &Config, host: &str, edits: &[Outline]) -> Option<Finding> {
+pub fn finding(config: &Config, host: &str, edits: &[Outline]) -> Option<Problem> {
     let paths = || edits.iter().map(|edit| &edit.path);
     let (names, words) = (some_of(paths().map(word)), arguments(paths()));
     let text = format!("the service does not use the change of {names} that was made on {host}");
@@ -298,7 +298,6 @@ pub fn finding(config: &Config, host: &str, edits: &[Outline]) -> Option<Finding
         step("give the change to the service", "take"),
         step("or do without it", "drop").map(|step| step.losing("that change")),
     ];
-    let remedy = format!("run replctl files edits on {host}");
-    let finding = Finding::new(Code::UnusedEdit, Severity::Degraded, text, remedy);
-    (!edits.is_empty()).then(|| finding.with_advice(advice.into_iter().flatten()))
+    let finding = Problem::warning(Code::UnusedEdit, text);
+    (!edits.is_empty()).then(|| finding.with(advice.into_iter().flatten()))
 }

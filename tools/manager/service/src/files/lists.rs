@@ -83,7 +83,7 @@ pub fn refuse_missing(
 pub fn refuse_unreadable(paths: &[PathBuf]) -> Result<(), Failure> {
     carry::obstacles(paths)
         .pop()
-        .map_or(Ok(()), |fault| Err(Failure::Failed(fault.seen)))
+        .map_or(Ok(()), |fault| Err(Failure::Failed(fault.text)))
 }
 
 /// Returns the service with these paths in one list, and in no other.

@@ -4,7 +4,6 @@ use std::ffi::OsStr;
 
 use repl_cluster::host::shell::quoted;
 
-pub(super) const SEE_STATUS: &str = "replctl status --all has the commands";
 const NAMED_MAX: usize = 3;
 /// The most bytes of arguments in one command. The next finding has the remaining ones.
 const ARGUMENTS_BYTES_MAX: usize = 700;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use repl_base::ui::output::counted;
-use repl_cluster::admin::{Advice, Code, Finding, Severity};
+use repl_cluster::admin::{Advice, Code, Problem};
 use repl_cluster::config::Config;
 use repl_cluster::tls::served::Certificate;
 
@@ -93,7 +93,7 @@ fn acceptance(config: &Config, host: &str) -> Advice {
 }
 
 /// Returns a finding for each kind of item that has not returned on `host`.
-pub fn losses(config: &Config, record: &Record, host: &str) -> Vec<Finding> {
+pub fn losses(config: &Config, record: &Record, host: &str) -> Vec<Problem> {
     let mut kinds = BTreeMap::<_, (&str, Vec<&Item>)>::new();
     for (item, entry) in record.losses(host) {
         let (_, items) = kinds
@@ -108,10 +108,10 @@ pub fn losses(config: &Config, record: &Record, host: &str) -> Vec<Finding> {
             Advice::replctl(config, host, "or move the service back", &arguments)
         });
         let back = back.filter(|_| config.service.iter().any(|own| own.calls.is_some()));
-        Finding::new(Code::NotOffered, Severity::Degraded, text, repair)
-            .with_advice([Advice::manual(host, repair)])
-            .with_advice(back)
-            .with_advice([acceptance(config, host)])
+        Problem::warning(Code::NotOffered, text)
+            .with([Advice::manual(host, repair)])
+            .with(back)
+            .with([acceptance(config, host)])
     };
     kinds.into_iter().map(finding).collect()
 }
@@ -122,21 +122,18 @@ pub fn last_choice(
     record: &Record,
     host: &str,
     has_failed_drill: bool,
-) -> Option<Finding> {
+) -> Option<Problem> {
     let text = match listed(record.lacks(host).map(|(item, _)| item)).as_str() {
         "" if !has_failed_drill => return None,
         "" => format!("{host} has failed the last drill"),
         names => format!("when the service last ran on {host}, it lacked {names}"),
     };
     let repair = "repair that before a failover needs this host";
-    let remedy = format!("{repair}, and run replctl drill");
-    Some(
-        Finding::new(Code::LastChoice, Severity::Degraded, text, remedy).with_advice([
-            Advice::manual(host, repair),
-            Advice::replctl(config, host, "test the repair", "drill"),
-            acceptance(config, host),
-        ]),
-    )
+    Some(Problem::warning(Code::LastChoice, text).with([
+        Advice::manual(host, repair),
+        Advice::replctl(config, host, "test the repair", "drill"),
+        acceptance(config, host),
+    ]))
 }
 
 /// Returns the end of the sentence of [`working`], about the `knocked` ports that are closed.
@@ -154,7 +151,7 @@ pub fn is_overdue(certificate: &Certificate, now: u64) -> bool {
 }
 
 /// Returns a finding for each certificate that was overdue when the server presented it.
-pub fn endings(certificates: &BTreeMap<Item, Certificate>) -> Vec<Finding> {
+pub fn endings(certificates: &BTreeMap<Item, Certificate>) -> Vec<Problem> {
     let mut overdue = BTreeMap::new();
     for (item, own) in certificates
         .iter()
@@ -180,7 +177,7 @@ pub fn endings(certificates: &BTreeMap<Item, Certificate>) -> Vec<Finding> {
         );
         let remedy =
             "renew the certificate, and have the server load it; then repair its automatic renewal";
-        Finding::new(Code::ServedCertificate, Severity::Degraded, text, remedy)
+        Problem::warning(Code::ServedCertificate, text).fix(remedy)
     };
     overdue
         .into_values()

@@ -123,7 +123,7 @@ fn show<S>(plan: &Plan<S>, runtime: &mut impl Runtime) {
         runtime.say(&format!("{}\n", plan.summary.trim_end()));
     }
     for warning in &plan.warnings {
-        runtime.say(&format!("Warning: {warning}\n"));
+        runtime.say(&crate::ui::status::warning(warning));
     }
 }
 

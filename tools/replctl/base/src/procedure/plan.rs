@@ -1,5 +1,7 @@
 //! The work of a command, as data.
 
+use repl_cluster::admin::Problem;
+
 use crate::Failure;
 
 /// One change of a host. A step has all values that the operator accepts with it.
@@ -19,7 +21,7 @@ pub trait Step: PartialEq {
 pub struct Plan<S> {
     /// The text above the list of steps.
     pub summary: String,
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Problem>,
     /// Each risk ends the sentence "If you continue, ...". A plan without risks needs no question.
     /// `--yes` accepts them all, so a planner refuses work that was not asked for.
     pub risks: Vec<String>,

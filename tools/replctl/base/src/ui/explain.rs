@@ -1,7 +1,7 @@
 //! `replctl explain`: prints entries of the catalogue of reason codes as plain text.
 
-use repl_cluster::admin::Cause;
 pub use repl_cluster::admin::Code;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::Config;
 
 use crate::Failure;
@@ -18,13 +18,9 @@ pub(crate) fn hint(codes: &[Code]) -> String {
 }
 
 /// Like [`hint`], for the codes of `causes` and then those of `more`, each once.
-pub fn hint_for(causes: &[Cause], more: impl IntoIterator<Item = Code>) -> String {
+pub fn hint_for(causes: &[Problem], more: impl IntoIterator<Item = Code>) -> String {
     let mut codes = Vec::new();
-    for code in causes
-        .iter()
-        .filter_map(|c| Code::named(&c.code))
-        .chain(more)
-    {
+    for code in causes.iter().map(|cause| cause.code).chain(more) {
         if !codes.contains(&code) {
             codes.push(code);
         }

@@ -3,13 +3,13 @@
 //! Only tables are wrapped. Any other line may have a command, which must stay in one piece.
 
 use repl_cluster::admin::{
-    Cause, Connection, DiskState, Health, IntegrityStatus, Judgement, Membership, PeerStatus, Role,
-    Status, VerifyRun, VerifyStatus, WriteLeaseStatus, WriterStatus,
+    Advice, Code, Connection, DiskState, Health, IntegrityStatus, Judgement, Membership,
+    PeerStatus, Problem, Role, Status, VerifyRun, VerifyStatus, WriteLeaseStatus, WriterStatus,
 };
 use repl_cluster::config::size;
 
 use crate::ui::advice::shown_command;
-use crate::ui::output::readable;
+use crate::ui::output::{is_brief, readable};
 use crate::ui::table;
 
 mod all;
@@ -87,18 +87,30 @@ fn aligned(rows: &[Vec<Cell>], colour: bool) -> String {
 }
 
 /// Formats each cause as a paragraph, with each command on a line of its own.
-fn paragraphs(causes: &[Cause], colour: bool) -> String {
-    let paragraph = |cause| format!("\n{}\n{}", title(cause), steps(cause, colour));
+fn paragraphs(causes: &[Problem], colour: bool) -> String {
+    let paragraph = |cause: &Problem| format!("\n{}{}", title(cause), steps(&cause.advice, colour));
     causes.iter().map(paragraph).collect()
 }
 
-fn title(cause: &Cause) -> String {
-    format!("{} [{}]", cause.text, cause.code)
+fn title(cause: &Problem) -> String {
+    format!("{} [{}]\n", cause.text, cause.code_name())
 }
 
-fn steps(cause: &Cause, colour: bool) -> String {
+/// Formats a warning of a plan. Its code leads to `replctl explain`.
+#[must_use]
+pub fn warning(problem: &Problem) -> String {
+    // Before a host is protected, no other screen has these steps.
+    let risky = problem.advice.iter().filter(|step| step.loses.is_some());
+    format!(
+        "Warning: {problem} [{}]\n{}",
+        problem.code_name(),
+        steps(risky, false)
+    )
+}
+
+fn steps<'a>(advice: impl IntoIterator<Item = &'a Advice>, colour: bool) -> String {
     let mut out = String::new();
-    for step in &cause.advice {
+    for step in advice {
         out += &format!("  on {}: {}\n", step.host, step.text);
         if let Some(loses) = &step.loses {
             let warning = cell(format!("THIS CAN LOSE {loses}"), Colour::Bad);
@@ -111,6 +123,9 @@ fn steps(cause: &Cause, colour: bool) -> String {
 
 /// Formats the first line of a verdict.
 fn headline(resource: &str, verdict: &Judgement, colour: bool) -> String {
+    if verdict.unused.is_some() && is_brief() {
+        return format!("{resource} is not in use: {}\n", verdict.outlook);
+    }
     let state = match verdict.health {
         _ if verdict.is_locked_out => cell("unknown here", Colour::Bad),
         state if verdict.is_split() => cell(state.as_str(), Colour::Bad),
@@ -145,7 +160,7 @@ fn role(role: Role) -> Cell {
 }
 
 /// Formats one node's status as a summary with tables of volumes and peers.
-pub fn table(status: &Status, causes: &[Cause], colour: bool) -> String {
+pub fn table(status: &Status, causes: &[Problem], colour: bool) -> String {
     let mut out = format!(
         "{} on {}: {}, {}\n",
         status.resource,
@@ -251,8 +266,10 @@ pub fn table(status: &Status, causes: &[Cause], colour: bool) -> String {
             Some(Membership::Out) => Some("not a member"),
         };
         let fenced = (peer.fenced == Some(true)).then_some("fenced");
-        let is_new = |text: &&str| causes.iter().all(|cause| !cause.text.contains(text));
-        let reason = peer.connection_reason.as_deref().filter(is_new);
+        let is_told = causes
+            .iter()
+            .any(|c| c.is(Code::NotConnected) && c.is_of(&peer.name));
+        let reason = peer.connection_reason.as_deref().filter(|_| !is_told);
         for text in [outside, fenced, reason].into_iter().flatten() {
             out.push_str(&format!("  {}: {text}\n", peer.name));
         }

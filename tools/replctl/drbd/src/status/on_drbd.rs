@@ -1,7 +1,7 @@
 //! The state and the next steps on a host whose disks DRBD has. Each step names its host.
 
 use repl_base::nodes::queries::reports_of;
-use repl_cluster::admin::{Advice, Code, Finding, Membership, Role, Severity, Status};
+use repl_cluster::admin::{Advice, Code, Membership, Problem, Role, Severity, Status};
 use repl_cluster::config::{Config, Node, NodeRole};
 use repl_cluster::host::shell::quoted;
 use repl_cluster::node::migration::{Progress, Step, copies};
@@ -28,7 +28,7 @@ pub(super) struct Facts<'a> {
     /// `None` while DRBD is down on this host.
     state: Option<State>,
     /// The move as an admitted node reports it. That node has the writes since the switch.
-    switched: Option<Finding>,
+    switched: Option<Problem>,
     /// The admitted nodes that answer.
     members: Vec<String>,
     /// Whether this host's copy has writes that DRBD accepted after that switch.
@@ -55,7 +55,7 @@ impl<'a> Facts<'a> {
             report
                 .findings
                 .iter()
-                .find(|f| f.code() == Some(Code::DrbdMove))
+                .find(|f| f.is(Code::DrbdMove))
                 .cloned()
         };
         let reports = other_reports(config, node).filter(|report| of_move(report).is_some());
@@ -102,11 +102,11 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns the finding if another host has made the switch.
-    pub(super) fn beside_switch(&self) -> Option<Finding> {
+    pub(super) fn beside_switch(&self) -> Option<Problem> {
         Some(self.beside_switched_host(self.switched.clone()?))
     }
 
-    pub(super) fn finding(&self) -> Option<Finding> {
+    pub(super) fn finding(&self) -> Option<Problem> {
         if let Some(finding) = self.beside_switch() {
             return Some(finding);
         }
@@ -234,7 +234,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Puts the steps for this host's old copy before those of the move.
-    fn beside_switched_host(&self, mut finding: Finding) -> Finding {
+    fn beside_switched_host(&self, mut finding: Problem) -> Problem {
         let me = self.me;
         let serving = self.state.as_ref().filter(|state| state.serves());
         if serving.is_some() || self.has_served {
@@ -272,10 +272,6 @@ impl<'a> Facts<'a> {
             );
             finding.advice.splice(..0, own);
         }
-        finding.remedy = self
-            .progress
-            .report(finding.severity, "", finding.advice.clone())
-            .remedy;
         finding
     }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use repl_base::nodes::on_disk;
 use repl_base::system::mounts;
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::{Config, Node, NodeRole};
 use repl_cluster::host::mount_table::Mount;
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use data_path::reactor::thin::{self, Shortage, ThinVolume};
 use repl_base::nodes::on_disk;
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::{Config, Node, NodeRole};
 use repl_cluster::host::inspect::inspect;
 use repl_cluster::node::room::Place;

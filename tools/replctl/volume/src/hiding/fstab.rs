@@ -6,7 +6,7 @@ use repl_base::Failure;
 use repl_base::nodes::on_disk;
 use repl_base::system::mounts;
 use repl_base::system::paths::{real, settings_text};
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::admin::{Code, Role, Status, Suspended};
 use repl_cluster::config::{Config, Node, Volume};
 
@@ -247,7 +247,7 @@ mod tests {
                     failure: None,
                 };
                 match judge(entry, &target.into(), &[names], "nbd12 server export") {
-                    Some(problem) if problem.seen.contains("the store") => 'S',
+                    Some(problem) if problem.text.contains("the store") => 'S',
                     Some(_) => 'B',
                     None => '-',
                 }

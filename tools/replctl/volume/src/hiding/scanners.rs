@@ -8,7 +8,7 @@ use repl_base::Failure;
 use repl_base::system::paths::{paths_in, real, settings_text};
 use repl_base::system::programs::{self, is_in_path};
 use repl_base::system::systemd;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 
 use super::contents::{ASSEMBLED, Contents, LVM, RAID};
 use super::rules::LINKS;

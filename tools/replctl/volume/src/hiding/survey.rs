@@ -7,7 +7,7 @@ use repl_base::nodes::on_disk;
 use repl_base::system::mounts;
 use repl_base::system::paths::real;
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::{Config, Node, NodeRole, Volume};
 
 use super::boot::Needs;

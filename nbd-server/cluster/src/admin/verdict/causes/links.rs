@@ -1,15 +1,16 @@
 //! The causes for nodes that do not answer, and for missing connections between nodes.
 
+use crate::admin::Problem;
 use replicator::status::ailment::Ailment;
 
 use crate::admin::quorums::quorum_of;
+use crate::admin::verdict::Urgency;
 use crate::admin::verdict::cluster_view::{ClusterView, ailment, is_connected, outsider, peer};
 use crate::admin::verdict::words::after;
-use crate::admin::verdict::{Cause, Urgency};
 use crate::admin::{Advice, Code, Connection, Role, Silence, SilenceKind, Status, repairs};
 use crate::config::{Node, NodeRole};
 
-pub(super) fn find(cluster: &ClusterView<'_>, primary: Option<&str>) -> Vec<Cause> {
+pub(super) fn find(cluster: &ClusterView<'_>, primary: Option<&str>) -> Vec<Problem> {
     // With wrong addresses, nodes that run seem to be down or cut off.
     let misaddressed = Vec::from_iter(cluster.names().filter_map(|n| wrong_addresses(cluster, n)));
     if !misaddressed.is_empty() {
@@ -36,7 +37,7 @@ pub(super) fn find(cluster: &ClusterView<'_>, primary: Option<&str>) -> Vec<Caus
 }
 
 /// A host that has reached another node than the one that it dialled or queried.
-fn wrong_addresses(cluster: &ClusterView<'_>, host: &str) -> Option<Cause> {
+fn wrong_addresses(cluster: &ClusterView<'_>, host: &str) -> Option<Problem> {
     let report = cluster.report(host);
     let dialled = report.and_then(|report| report.diagnosis.as_ref()?.wrong_address.clone());
     let queried = cluster.names().find_map(|name| {
@@ -47,15 +48,15 @@ fn wrong_addresses(cluster: &ClusterView<'_>, host: &str) -> Option<Cause> {
     let quoted = queried.filter(|(_, own)| **own == text);
     let file = cluster.config.file.display();
     let edit = Advice::manual(host, format!("give each node its own address in {file}"));
-    let cause = Cause {
+    let cause = Problem {
         quoted_silence: quoted.map(|(name, _)| name.into()),
-        ..Cause::new(Code::Refused, None, Urgency::Absence, text).with([edit])
+        ..Problem::cause(Code::Refused, None, Urgency::Absence, text).with([edit])
     };
     Some(cause.with(report.map(|_| repairs::adjust(cluster.config, host))))
 }
 
 /// A node that has only addresses which a connected peer does not know. That connection is the last.
-fn moved(cluster: &ClusterView<'_>, name: &str) -> Option<Cause> {
+fn moved(cluster: &ClusterView<'_>, name: &str) -> Option<Problem> {
     let own = &cluster.report(name)?.diagnosis.as_ref()?.addresses;
     let (other, known) = cluster.reports().find_map(|report| {
         let known = report.diagnosis.as_ref()?.peer_addresses.get(name)?;
@@ -68,7 +69,7 @@ fn moved(cluster: &ClusterView<'_>, name: &str) -> Option<Cause> {
     );
     let file = cluster.config.file.display();
     let edit = format!("correct the wrong one of these addresses in {file}");
-    let cause = Cause::new(Code::OtherSettings, Some(name), Urgency::Fault, text);
+    let cause = Problem::cause(Code::OtherSettings, Some(name), Urgency::Fault, text);
     Some(cause.with([
         Advice::manual(name, edit),
         repairs::adjust_all(cluster.config, name),
@@ -76,7 +77,7 @@ fn moved(cluster: &ClusterView<'_>, name: &str) -> Option<Cause> {
 }
 
 /// A node that reaches none of the others may be the one that is cut off.
-fn isolated(cluster: &ClusterView<'_>, report: &Status) -> Option<Cause> {
+fn isolated(cluster: &ClusterView<'_>, report: &Status) -> Option<Problem> {
     let is_lost = |name| cluster.is_silent(name, SilenceKind::NoAnswer);
     let mut peers = report.peers.iter();
     let (name, has_peers) = (report.node.as_str(), !report.peers.is_empty());
@@ -85,7 +86,7 @@ fn isolated(cluster: &ClusterView<'_>, report: &Status) -> Option<Cause> {
     (has_peers && !is_only_voter && peers.all(|p| !is_connected(p) && is_lost(&p.name))).then(
         || {
             let text = format!("{name} reaches no other host, so these may be running without it");
-            Cause::new(Code::NotConnected, Some(name), Urgency::Absence, text).with([
+            Problem::cause(Code::NotConnected, Some(name), Urgency::Absence, text).with([
                 Advice::manual(name, "check this host's network and firewall"),
             ])
         },
@@ -93,9 +94,14 @@ fn isolated(cluster: &ClusterView<'_>, report: &Status) -> Option<Cause> {
 }
 
 /// A node that no other node reaches.
-fn away(cluster: &ClusterView<'_>, primary: Option<&str>, node: &Node, silence: &Silence) -> Cause {
+fn away(
+    cluster: &ClusterView<'_>,
+    primary: Option<&str>,
+    node: &Node,
+    silence: &Silence,
+) -> Problem {
     let (config, name) = (cluster.config, node.name.as_str());
-    let cause = |code, text| Cause::new(code, Some(name), Urgency::Absence, text);
+    let cause = |code, text| Problem::cause(code, Some(name), Urgency::Absence, text);
     if silence.has_other_secret
         && !node.runs_repl_witness()
         && let Some(here) = &silence.asked_by
@@ -112,13 +118,13 @@ fn away(cluster: &ClusterView<'_>, primary: Option<&str>, node: &Node, silence: 
             )]
         };
         return cause(Code::Refused, silence.why.clone())
-            .quoting_silence_of(name)
+            .quoting_silence()
             .with(steps);
     }
     if silence.kind == SilenceKind::Refused && node.runs_repl_witness() && cluster.is_locked_out() {
         // An enrolment from here would give the witness the old certificates.
         let text = format!("{name} refuses this host too");
-        return Cause::new(Code::Refused, Some(name), Urgency::Passing, text);
+        return Problem::cause(Code::Refused, Some(name), Urgency::Passing, text);
     }
     if silence.kind == SilenceKind::Refused {
         let host = cluster
@@ -133,7 +139,7 @@ fn away(cluster: &ClusterView<'_>, primary: Option<&str>, node: &Node, silence: 
         };
         let then = (!node.runs_repl_witness()).then(|| repairs::restart(node));
         return cause(Code::Refused, silence.why.clone())
-            .quoting_silence_of(name)
+            .quoting_silence()
             .with([step])
             .with(then);
     }
@@ -156,7 +162,7 @@ fn away(cluster: &ClusterView<'_>, primary: Option<&str>, node: &Node, silence: 
             "{name} is down; keep it off until {first} {until}, because together they could \
              serve the data from before the forced promotion"
         );
-        return Cause::new(Code::NodeDown, Some(name), Urgency::Passing, text);
+        return Problem::cause(Code::NodeDown, Some(name), Urgency::Passing, text);
     }
     let program = node.program();
     let (why, first) = match silence.kind {
@@ -199,15 +205,15 @@ fn rejoins_before<'a>(
 
 /// A node that counts as connected, but accepts no new connection. So does a host without power,
 /// until its connections time out.
-fn mute(cluster: &ClusterView<'_>, name: &str, silence: &Silence) -> Cause {
+fn mute(cluster: &ClusterView<'_>, name: &str, silence: &Silence) -> Problem {
     let text = format!("{name} has just gone down, or does not answer new connections: {silence}");
     let mut known = cluster.reports().filter_map(|r| r.diagnosis.as_ref());
     let step = match known.any(|it| it.peer_addresses.contains_key(name)) {
         true => "it runs with another config file, so compare its own address there",
         false => "if it runs, check its firewall, address and certificates, or it cannot reconnect",
     };
-    Cause::new(Code::Unreachable, Some(name), Urgency::Fault, text)
-        .quoting_silence_of(name)
+    Problem::cause(Code::Unreachable, Some(name), Urgency::Fault, text)
+        .quoting_silence()
         .with([Advice::manual(name, step)])
 }
 
@@ -218,17 +224,17 @@ fn stands_alone<'a>(cluster: &ClusterView<'a>, node: &Node, other: &Node) -> Opt
     (is_standalone && cluster.rift(&node.name, &other.name).is_none()).then_some(report)
 }
 
-fn disconnected(cluster: &ClusterView<'_>, node: &Node, other: &Node) -> Option<Cause> {
+fn disconnected(cluster: &ClusterView<'_>, node: &Node, other: &Node) -> Option<Problem> {
     stands_alone(cluster, node, other)?;
     let (name, other) = (node.name.as_str(), other.name.as_str());
     let (text, arguments) = (format!("connect it to {other}"), format!("connect {other}"));
     let step = Advice::replctl(cluster.config, name, text, &arguments);
     let text = format!("{name} is disconnected from {other}");
-    Some(Cause::new(Code::Standalone, None, Urgency::Absence, text).with([step]))
+    Some(Problem::cause(Code::Standalone, None, Urgency::Absence, text).with([step]))
 }
 
 /// Two nodes that are not known to be down, and have no connection.
-fn cut(cluster: &ClusterView<'_>, one: &Node, other: &Node) -> Option<Cause> {
+fn cut(cluster: &ClusterView<'_>, one: &Node, other: &Node) -> Option<Problem> {
     let (first, second) = (one.name.as_str(), other.name.as_str());
     let has_stopped = |name| {
         let ailment = cluster.report(name).and_then(ailment);
@@ -249,7 +255,7 @@ fn cut(cluster: &ClusterView<'_>, one: &Node, other: &Node) -> Option<Cause> {
         let here = cluster.report(first).or(cluster.report(second))?;
         let name = if here.node == first { second } else { first };
         let text = format!("{name} is not connected to {}{why}", here.node);
-        let cause = Cause::new(Code::NotConnected, Some(name), Urgency::Absence, text);
+        let cause = Problem::cause(Code::NotConnected, Some(name), Urgency::Absence, text);
         return Some(cause.with([repairs::ask_all(cluster.config, &here.node)]));
     }
     let step = |node: &Node, to: &str| {
@@ -257,6 +263,6 @@ fn cut(cluster: &ClusterView<'_>, one: &Node, other: &Node) -> Option<Cause> {
         Advice::manual(&node.name, text)
     };
     let text = format!("{first} and {second} both run, but are not connected{why}");
-    let cause = Cause::new(Code::NotConnected, None, Urgency::Absence, text);
+    let cause = Problem::cause(Code::NotConnected, None, Urgency::Absence, text);
     Some(cause.with([step(one, second), step(other, first)]))
 }

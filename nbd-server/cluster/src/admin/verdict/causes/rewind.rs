@@ -1,11 +1,12 @@
 //! The cause for an unfinished rewind. Every data node reports it, but it is one cause of the whole
 //! cluster.
 
+use crate::admin::Problem;
+use crate::admin::verdict::Urgency;
 use crate::admin::verdict::cluster_view::ClusterView;
-use crate::admin::verdict::{Cause, Urgency};
 use crate::admin::{Code, rewinds};
 
-pub(super) fn find(cluster: &ClusterView<'_>, primary: Option<&str>) -> Option<Cause> {
+pub(super) fn find(cluster: &ClusterView<'_>, primary: Option<&str>) -> Option<Problem> {
     // A node that is behind may still report a rewind that has ended.
     let newest = || {
         cluster
@@ -33,5 +34,5 @@ pub(super) fn find(cluster: &ClusterView<'_>, primary: Option<&str>) -> Option<C
         }
         Some(_) => Urgency::First,
     };
-    Some(Cause::new(Code::Rewinding, None, urgency, finding.text).with(finding.advice))
+    Some(Problem::cause(Code::Rewinding, None, urgency, finding.text).with(finding.advice))
 }

@@ -1,12 +1,13 @@
 //! The causes for a witness whose vote does not count.
 
+use crate::admin::Problem;
+use crate::admin::verdict::Urgency;
 use crate::admin::verdict::cluster_view::ClusterView;
-use crate::admin::verdict::{Cause, Urgency};
 use crate::admin::{Advice, Code, Role, repairs};
 use crate::config::{Node, NodeRole};
 use crate::host::shell::quoted;
 
-pub(super) fn find(cluster: &ClusterView<'_>, primary: Option<&str>) -> Vec<Cause> {
+pub(super) fn find(cluster: &ClusterView<'_>, primary: Option<&str>) -> Vec<Problem> {
     let witnesses = cluster
         .nodes()
         .filter(|node| node.role == NodeRole::Witness);
@@ -35,7 +36,7 @@ pub(super) fn withheld_for<'a>(cluster: &ClusterView<'a>, witness: &str) -> Opti
     })
 }
 
-fn ahead(cluster: &ClusterView<'_>, witness: &Node) -> Option<Cause> {
+fn ahead(cluster: &ClusterView<'_>, witness: &Node) -> Option<Problem> {
     let name = witness.name.as_str();
     let (host, ahead) = cluster.reports().find_map(|report| {
         let ahead = report.votes.ahead.as_ref().filter(|a| a.witness == name)?;
@@ -45,7 +46,7 @@ fn ahead(cluster: &ClusterView<'_>, witness: &Node) -> Option<Cause> {
         "{name} remembers writes that no host has: either copies of the hosts have used it, as in \
          a test restore, or the hosts were restored from a backup"
     );
-    let cause = |urgency| Cause::new(Code::WitnessAhead, Some(name), urgency, &text);
+    let cause = |urgency| Problem::cause(Code::WitnessAhead, Some(name), urgency, &text);
     if !cluster.is_complete() {
         return Some(cause(Urgency::First).with([repairs::ask_all(cluster.config, host)]));
     }
@@ -66,7 +67,7 @@ fn ahead(cluster: &ClusterView<'_>, witness: &Node) -> Option<Cause> {
     )
 }
 
-fn copied(cluster: &ClusterView<'_>, witness: &Node) -> Option<Cause> {
+fn copied(cluster: &ClusterView<'_>, witness: &Node) -> Option<Problem> {
     let (config, name) = (cluster.config, witness.name.as_str());
     let mut reports = cluster.reports();
     reports.find(|report| report.votes.copied.as_deref() == Some(name))?;
@@ -77,7 +78,7 @@ fn copied(cluster: &ClusterView<'_>, witness: &Node) -> Option<Cause> {
         let step = format!("in {file}, give {name} the address of the copy that stays");
         [Advice::manual(host, step), repairs::adjust(config, host)]
     };
-    let cause = Cause::new(Code::WitnessCopied, Some(name), Urgency::Absence, text);
+    let cause = Problem::cause(Code::WitnessCopied, Some(name), Urgency::Absence, text);
     let stop = Advice::manual(name, "stop one of the two copies for good");
     Some(
         cause
@@ -86,7 +87,7 @@ fn copied(cluster: &ClusterView<'_>, witness: &Node) -> Option<Cause> {
     )
 }
 
-fn distrusted(cluster: &ClusterView<'_>, primary: Option<&str>, witness: &Node) -> Option<Cause> {
+fn distrusted(cluster: &ClusterView<'_>, primary: Option<&str>, witness: &Node) -> Option<Problem> {
     let name = witness.name.as_str();
     let mut reports = cluster.reports();
     reports.find(|report| report.votes.distrusted.as_deref() == Some(name))?;
@@ -95,10 +96,10 @@ fn distrusted(cluster: &ClusterView<'_>, primary: Option<&str>, witness: &Node) 
          connected and one serves"
     );
     let wait = primary.map(|host| Advice::manual(host, "wait until all hosts are connected"));
-    Some(Cause::new(Code::NotAdmitted, Some(name), Urgency::Passing, text).with(wait))
+    Some(Problem::cause(Code::NotAdmitted, Some(name), Urgency::Passing, text).with(wait))
 }
 
-fn withheld(cluster: &ClusterView<'_>, primary: Option<&str>, witness: &Node) -> Option<Cause> {
+fn withheld(cluster: &ClusterView<'_>, primary: Option<&str>, witness: &Node) -> Option<Problem> {
     let (config, name) = (cluster.config, witness.name.as_str());
     let forced = withheld_for(cluster, name)?;
     // If the forced history serves, the witness is only one of the nodes that have to rejoin it.
@@ -107,7 +108,7 @@ fn withheld(cluster: &ClusterView<'_>, primary: Option<&str>, witness: &Node) ->
         return None;
     }
     let text = format!("{name} withholds its vote, because {forced} was promoted with --force");
-    let cause = |urgency| Cause::new(Code::VoteWithheld, Some(name), urgency, &text);
+    let cause = |urgency| Problem::cause(Code::VoteWithheld, Some(name), urgency, &text);
     if !cluster.is_complete() {
         let here = cluster.reports().next()?;
         return Some(cause(Urgency::Absence).with([repairs::ask_all(config, &here.node)]));

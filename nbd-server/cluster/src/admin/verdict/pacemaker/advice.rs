@@ -1,7 +1,7 @@
 //! Puts Pacemaker's way before each step that Pacemaker would undo, or take for a failure.
 
+use crate::admin::Problem;
 use crate::admin::advice::Action;
-use crate::admin::verdict::Cause;
 use crate::admin::{Advice, repairs};
 
 /// Returns the texts and commands, before and after an action, that keep Pacemaker from reacting.
@@ -30,7 +30,7 @@ fn detour(action: Action) -> Option<[[&'static str; 2]; 2]> {
 }
 
 /// Amends the steps on those hosts that `is_managed`.
-pub(in crate::admin::verdict) fn amend(cause: &mut Cause, is_managed: impl Fn(&str) -> bool) {
+pub(in crate::admin::verdict) fn amend(cause: &mut Problem, is_managed: impl Fn(&str) -> bool) {
     // The node may have named Pacemaker's way itself.
     if cause.advice.first().map(|step| step.action) == Some(Action::AskPacemaker) {
         return;

@@ -1,13 +1,14 @@
 //! Ends the plan with each volume mounted again, on the chosen host.
 
+use crate::admin::Problem;
 use std::collections::BTreeSet;
 
 use super::is_managed;
 use crate::admin::advice::Action;
 use crate::admin::facts::topics::{FSTAB, LAST_MOUNTS};
 use crate::admin::remount::LastMounts;
+use crate::admin::verdict::Urgency;
 use crate::admin::verdict::cluster_view::ClusterView;
-use crate::admin::verdict::{Cause, Urgency};
 use crate::admin::{Advice, Code, Status, repairs};
 use crate::host::shell::quoted;
 
@@ -57,7 +58,7 @@ pub(super) fn mount_on(host: &str, commands: impl IntoIterator<Item = String>) -
 }
 
 /// Keeps the lost mounts in the plan after the promotion, while their host is away.
-pub(super) fn follow_promotion(cluster: &ClusterView<'_>, causes: &mut [Cause]) -> Option<()> {
+pub(super) fn follow_promotion(cluster: &ClusterView<'_>, causes: &mut [Problem]) -> Option<()> {
     let primary = cluster.service().serving()?;
     let last = cluster.report(primary)?.fact(&LAST_MOUNTS)??;
     if is_managed(cluster) || !cluster.is_away(&last.host) || cluster.reports().any(has_mount) {
@@ -65,7 +66,7 @@ pub(super) fn follow_promotion(cluster: &ClusterView<'_>, causes: &mut [Cause]) 
     }
     let mut devices = last.devices;
     devices.retain(|device| is_idle(cluster, primary, &device.volume));
-    let is_of_host = |cause: &&mut Cause| cause.is(Code::NodeDown) && cause.is_of(&last.host);
+    let is_of_host = |cause: &&mut Problem| cause.is(Code::NodeDown) && cause.is_of(&last.host);
     let cause = causes
         .iter_mut()
         .find(is_of_host)
@@ -78,7 +79,7 @@ pub(super) fn follow_promotion(cluster: &ClusterView<'_>, causes: &mut [Cause]) 
 
 /// Makes a last resort that promotes a node also mount the volumes. A step that can lose data is
 /// the last of its cause, so the mounts are a part of that step.
-pub(super) fn follow_last_resort(cluster: &ClusterView<'_>, cause: &mut Cause) {
+pub(super) fn follow_last_resort(cluster: &ClusterView<'_>, cause: &mut Problem) {
     let promotes = |step: &&mut Advice| {
         step.loses.is_some() && matches!(step.action, Action::Force | Action::Promote)
     };
@@ -112,12 +113,13 @@ fn is_idle(cluster: &ClusterView<'_>, host: &str, volume: &str) -> bool {
 
 /// Replaces the steps that the nodes have worded for their devices. `chosen` is the host that serves
 /// after the steps of the earlier causes.
-pub(super) fn restore(cluster: &ClusterView<'_>, chosen: Option<&str>, causes: &mut [Cause]) {
+pub(super) fn restore(cluster: &ClusterView<'_>, chosen: Option<&str>, causes: &mut [Problem]) {
     // Each volume is mounted once. A device that the chosen host has had takes precedence.
     let own = causes.iter().filter(|c| c.node.as_deref() == chosen);
     let mut restored =
         BTreeSet::from_iter(own.filter_map(|c| Some(c.remount.as_ref()?.volume.clone())));
-    let is_of_device = |cause: &&mut Cause| cause.is(Code::DeadMount) || cause.is(Code::MountWaits);
+    let is_of_device =
+        |cause: &&mut Problem| cause.is(Code::DeadMount) || cause.is(Code::MountWaits);
     for cause in causes.iter_mut().filter(is_of_device) {
         let remount = cause.remount.take().filter(|_| !is_managed(cluster));
         let Some((remount, host)) = remount.zip(cause.node.clone()) else {

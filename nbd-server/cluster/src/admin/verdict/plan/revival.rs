@@ -1,7 +1,8 @@
 //! While the phones are down, moves the causes whose commands bring them back to the top.
 
+use crate::admin::Problem;
 use crate::admin::verdict::cluster_view::{ClusterView, Service};
-use crate::admin::verdict::{Cause, Urgency, outage};
+use crate::admin::verdict::{Urgency, outage};
 use crate::admin::{Advice, Code};
 use crate::manager::admin::service::Phase;
 
@@ -16,7 +17,7 @@ const OF_NODE: [Code; 4] = [
 const OF_SUPERVISOR: [Code; 2] = [Code::NoAutoFailover, Code::Unprotected];
 const ORDERS: [Code; 2] = [Code::Maintenance, Code::ServiceStopped];
 
-pub(super) fn put_first(cluster: &ClusterView<'_>, causes: &mut [Cause]) {
+pub(super) fn put_first(cluster: &ClusterView<'_>, causes: &mut [Problem]) {
     // The hosts that could run the service without any other repair.
     let hosts = match cluster.service() {
         Service::Served(name) if !are_phones_down(cluster, name) => return,
@@ -24,7 +25,8 @@ pub(super) fn put_first(cluster: &ClusterView<'_>, causes: &mut [Cause]) {
         Service::Stalled(report) if report.quorum == Some(true) => vec![&*report.node],
         _ => Vec::from_iter(outage::candidates(cluster).map(|report| &*report.node)),
     };
-    let ordinary = |cause: &&mut Cause| matches!(cause.urgency, Urgency::Absence | Urgency::Fault);
+    let ordinary =
+        |cause: &&mut Problem| matches!(cause.urgency, Urgency::Absence | Urgency::Fault);
     for cause in causes.iter_mut().filter(ordinary) {
         let Some(Advice {
             host,

@@ -1,6 +1,6 @@
 //! The rules for the software that a host needs to run the service.
 
-use super::{Cause, Found, Host, Pair};
+use super::{Found, Host, Pair};
 use crate::admin::facts::needs::Need;
 use crate::admin::facts::topics::EQUIPMENT;
 use crate::admin::verdict::harm::Harm;
@@ -22,6 +22,6 @@ fn unmet(model: Host<'_>, host: Host<'_>) -> Found {
     }
     let (needs, lacks) = (model.get(&EQUIPMENT)?.needs, host.get(&EQUIPMENT)?.lacks);
     let name = &host.node.name;
-    let found = |need: &Need| Cause::rated(name, &(&need.problem(name)).into(), Harm::NoStart);
+    let found = |need: &Need| need.problem(name).rated(name, Harm::NoStart);
     Ok(needs.intersection(&lacks).map(found).collect())
 }

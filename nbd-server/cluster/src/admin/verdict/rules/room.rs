@@ -1,7 +1,8 @@
 //! The rule for stores that can outgrow their disk.
 
-use super::{Cause, Found, Host};
+use super::{Found, Host};
 use crate::admin::Code;
+use crate::admin::Problem;
 use crate::admin::facts::topics::ROOM;
 use crate::admin::room::Outgrown;
 use crate::admin::verdict::harm::Harm;
@@ -22,7 +23,7 @@ pub(super) fn of_host(_: &Config, host: Host<'_>) -> Found {
             "the stores of {name} can outgrow {storage}, and the node stops when that is full"
         );
         let remedy = format!("enlarge it in time; replctl check on {name} shows the sizes");
-        Cause::difference(name, code, Harm::Unknown, text, remedy)
+        Problem::difference(name, code, Harm::Unknown, text).fix(remedy)
     };
     Ok(host.get(&ROOM)?.into_iter().map(notice).collect())
 }

@@ -1,6 +1,7 @@
 //! The rules for the hosts' configs, and for the setup that `replctl protect` makes.
 
-use super::{Cause, Found, Host, Pair, Unknown, differing};
+use super::{Found, Host, Pair, Unknown, differing};
+use crate::admin::Problem;
 use crate::admin::facts::topics::{CONFIG_FILE, ConfigFile, LOADED, NOT_ENABLED, SUPERVISOR};
 use crate::admin::verdict::harm::Harm;
 use crate::admin::{Advice, Code, repairs};
@@ -30,16 +31,9 @@ fn unequal(
     (code, harm): (Code, Harm),
     text: String,
     better: Option<&str>,
-) -> Cause {
+) -> Problem {
     let source = missed_change(pair).map(|(_, newer)| newer).or(better);
-    let remedy = format!(
-        "run replctl adjust --all on {}",
-        source.unwrap_or("the host with the right config")
-    );
-    let (found, (first, second)) = (
-        Cause::difference(host, code, harm, text, remedy),
-        pair.names(),
-    );
+    let (found, (first, second)) = (Problem::difference(host, code, harm, text), pair.names());
     let choice = |(from, to)| {
         let text = format!("if the config of {from} is the right one, apply it on all hosts");
         Advice::replctl(pair.config, from, text, "adjust --all --yes")
@@ -79,8 +73,7 @@ pub(super) fn not_loaded(config: &Config, host: Host<'_>) -> Found {
     }
     let sections = Vec::from_iter(sections).join(", ");
     let text = format!("{name} has not loaded its changes to {sections}");
-    let remedy = format!("run replctl adjust --all on {name}");
-    let found = Cause::difference(name, Code::OtherSettings, Harm::Unknown, text, remedy);
+    let found = Problem::difference(name, Code::OtherSettings, Harm::Unknown, text);
     Ok(Vec::from_iter(
         (!sections.is_empty()).then(|| found.with([repairs::adjust_all(config, name)])),
     ))
@@ -92,18 +85,13 @@ pub(super) fn not_enabled(config: &Config, host: Host<'_>) -> Found {
         return Ok(Vec::new());
     }
     let name = &host.node.name;
-    let found = |unit: String| {
-        let text = format!("{unit} does not start at boot on {name}");
-        let command = format!("systemctl enable {}", quoted(&unit));
-        Cause::difference(
-            name,
-            Code::NoAutoFailover,
-            Harm::Unattended,
-            text,
-            format!("run {command} there"),
-        )
-        .with([Advice::run(name, "enable it", command)])
-    };
+    let found =
+        |unit: String| {
+            let text = format!("{unit} does not start at boot on {name}");
+            let command = format!("systemctl enable {}", quoted(&unit));
+            Problem::difference(name, Code::NoAutoFailover, Harm::Unattended, text)
+                .with([Advice::run(name, "enable it", command)])
+        };
     Ok(host.get(&NOT_ENABLED)?.into_iter().map(found).collect())
 }
 
@@ -220,7 +208,8 @@ pub(super) fn failover(pair: Pair<'_>) -> Found {
     let remedy =
         format!("run replctl adjust --all on {active}, and start auto-failover on {standby}");
     Ok(Vec::from_iter(is_missing.then(|| {
-        Cause::difference(standby, Code::NoAutoFailover, Harm::NoStart, text, remedy)
+        Problem::difference(standby, Code::NoAutoFailover, Harm::NoStart, text)
+            .fix(remedy)
             .explaining(&["failover"])
     })))
 }
@@ -256,13 +245,14 @@ pub(super) fn setup(pair: Pair<'_>) -> Found {
         return Ok(Vec::new());
     };
     Ok(vec![
-        Cause::difference(standby, Code::OtherSettings, Harm::NoStart, text, remedy)
+        Problem::difference(standby, Code::OtherSettings, Harm::NoStart, text)
+            .fix(remedy)
             .explaining(&STORAGE_KEYS),
     ])
 }
 
 /// Finds a standby on which `replctl protect` has yet to run.
-pub fn not_joined(pair: Pair<'_>) -> Result<Option<Cause>, Unknown> {
+pub fn not_joined(pair: Pair<'_>) -> Result<Option<Problem>, Unknown> {
     let ((ours, theirs), standby) = (pair.get(&CONFIG_FILE)?, pair.names().1);
     // An unfinished command may still change the active host's section.
     let service = pair.active.get(&LOADED)?.service;
@@ -282,7 +272,6 @@ pub fn not_joined(pair: Pair<'_>) -> Result<Option<Cause>, Unknown> {
         return Ok(None);
     };
     let text = format!("{standby} cannot take over the service, because {why}");
-    let remedy = format!("run replctl protect on {standby}");
     let step = Advice::replctl(
         pair.config,
         standby,
@@ -290,12 +279,12 @@ pub fn not_joined(pair: Pair<'_>) -> Result<Option<Cause>, Unknown> {
         "protect --yes",
     );
     Ok(Some(
-        Cause::difference(standby, Code::Unprotected, Harm::NoStart, text, remedy).with([step]),
+        Problem::difference(standby, Code::Unprotected, Harm::NoStart, text).with([step]),
     ))
 }
 
 /// Finds an active host without the service that the standby is set up for.
-fn bypassed(pair: Pair<'_>) -> Result<Option<Cause>, Unknown> {
+fn bypassed(pair: Pair<'_>) -> Result<Option<Problem>, Unknown> {
     let ((ours, theirs), active) = (pair.get(&CONFIG_FILE)?, pair.names().0);
     let (own, other) = pair.get(&LOADED)?;
     // Otherwise the standby has missed a revert, which has its own cause.
@@ -305,9 +294,8 @@ fn bypassed(pair: Pair<'_>) -> Result<Option<Cause>, Unknown> {
         && (own.service.is_none() && other.service.is_some() && is_current);
     Ok(is_bypassed.then(|| {
         let text = format!("the protected service cannot start, because {active} has the disk and is not set up for it");
-        let remedy = format!("unmount the volumes on {active}, and run replctl demote there");
         let replctl = |text, arguments| Advice::replctl(pair.config, active, text, arguments);
-        Cause::difference(active, Code::Unprotected, Harm::Drift, text, remedy).with([
+        Problem::difference(active, Code::Unprotected, Harm::Drift, text).with([
             Advice::manual(
                 active,
                 "stop the programs that use the volumes, and unmount these",

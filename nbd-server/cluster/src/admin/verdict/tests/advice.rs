@@ -307,10 +307,7 @@ fn a_fence_is_lifted_on_the_primary_or_else_on_a_data_node_with_quorum() {
 #[test]
 fn a_notice_is_no_cause_and_a_finding_of_two_nodes_is_one() {
     let mut scene = Scene::new("abc");
-    scene.finds(
-        "c",
-        Finding::new(Code::NotifyFailed, Severity::Notice, "lost", ""),
-    );
+    scene.finds("c", Problem::notice(Code::NotifyFailed, "lost"));
     assert_eq!(scene.verdict().health, Health::Ok);
     for name in ["a", "b"] {
         scene.finds(name, fault(Code::DamagedBlocks));

@@ -1,5 +1,6 @@
 //! The comparison of the hosts, and each verb's answer to its results.
 
+use crate::admin::Problem;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -8,7 +9,7 @@ use serde::de::DeserializeOwned;
 use super::*;
 use crate::admin::facts::topics::*;
 use crate::admin::facts::{Facts, Topic, encode};
-use crate::admin::{Advice, Code, Finding, Severity};
+use crate::admin::{Advice, Code, Severity};
 use crate::config::history::Digest;
 use crate::manager::admin::inventory::{ServerTraits, Step};
 use crate::manager::admin::service::Phase;
@@ -82,7 +83,7 @@ fn stores_that_can_outgrow_their_disk_are_a_notice_and_an_older_host_is_not_comp
                 .iter()
                 .all(|cause| cause.harm == super::super::harm::Harm::Unknown)
         );
-        Vec::from_iter(found.into_iter().map(|cause| cause.code))
+        Vec::from_iter(found.into_iter().map(|cause| cause.code.name()))
     };
     let mut facts = Facts::default();
     assert_eq!(about_room(&facts), ["not-compared"]);
@@ -115,12 +116,9 @@ fn put(facts: &mut Facts, topic: Topic<Entries>, key: &str, value: &str) {
 fn compared(facts: &mut Facts, severity: Severity) {
     edit(facts, FOOTPRINT, |report| {
         report.model = Some("a".into());
-        report.differences.push(Finding::new(
-            Code::OtherSettings,
-            severity,
-            "/opt/odd",
-            "copy it",
-        ));
+        report
+            .differences
+            .push(Problem::new(Code::OtherSettings, severity, "/opt/odd").fix("copy it"));
     });
 }
 
@@ -148,7 +146,7 @@ fn answers(verdict: &Judgement) -> String {
         (_, Some(_)) => "warns",
         _ => "yes",
     };
-    let drill = if verdict.causes.iter().any(Cause::fails_drill) {
+    let drill = if verdict.causes.iter().any(Problem::fails_drill) {
         "no"
     } else {
         "yes"
@@ -162,7 +160,7 @@ fn answers(verdict: &Judgement) -> String {
 
 #[test]
 fn a_finding_about_the_offer_blocks_no_stop_and_no_move() {
-    let found = |code| Ok(vec![Finding::new(code, Severity::Degraded, "5061", "fix")]);
+    let found = |code| Ok(vec![Problem::warning(code, "5061").fix("fix")]);
     for (host, offer, expected, words) in [
         (
             "a",
@@ -208,12 +206,9 @@ fn each_difference_has_one_cause_and_the_answers_of_its_row() {
         (
             |f| {
                 edit(f, FOOTPRINT, |report| {
-                    report.findings.push(Finding::new(
-                        Code::UnusedEdit,
-                        Severity::Degraded,
-                        "pjsip.conf",
-                        "take it",
-                    ))
+                    report
+                        .findings
+                        .push(Problem::warning(Code::UnusedEdit, "pjsip.conf").fix("take it"))
                 })
             },
             unattended,
@@ -391,13 +386,10 @@ fn an_unfinished_revert_has_one_command_and_shows_the_outage() {
             file.not_loaded.insert("[service]".into())
         });
         let finish = Advice::replctl(&scene.config, host, "finish it", "protect --revert --yes");
-        let unfinished = Finding::new(Code::Unprotected, Severity::Degraded, "unfinished", "");
+        let unfinished = Problem::warning(Code::Unprotected, "unfinished");
         let stopped = faults::no_auto_failover(Severity::Degraded, "pbx", host, host == "a");
         scene.finds(host, stopped);
-        scene
-            .report(host)
-            .findings
-            .push(unfinished.with_advice([finish]));
+        scene.report(host).findings.push(unfinished.with([finish]));
         (scene.report(host).facts, scene.config.service) = (Some(facts), None);
         assert_eq!(
             scene.commands(),

@@ -25,7 +25,7 @@ pub(super) fn used(bytes: u64, inodes: u64) -> FileSystem {
     }
 }
 
-pub(super) fn find(scene: &mut Scene, host: &str, finding: Finding) {
+pub(super) fn find(scene: &mut Scene, host: &str, finding: Problem) {
     // A client applies the limits to each finding that it receives.
     scene.report(host).findings.push(finding.bounded());
     if scene.report(host).health == Health::Ok {
@@ -51,7 +51,7 @@ pub(super) fn mounted(of: Use) -> Scene {
 }
 
 /// Returns the finding of `host` for a dead mount, while that host knows no Primary.
-pub(super) fn dead(host: &str, of: Use) -> Finding {
+pub(super) fn dead(host: &str, of: Use) -> Problem {
     let own = ["remove && replctl promote && restore".to_owned()];
     let mut finding = faults::dead_mount(host, "it", "/dev/nbd0", "db", &own, Action::Promote);
     finding.remount = Some(Box::new(Remount {
@@ -111,11 +111,7 @@ fn a_device_that_reconnects_follows_another_primary_at_once() {
     let mut scene = mounted(Use::Attach);
     fail_disk(&mut scene);
     let promote = crate::admin::repairs::promote(&scene.config, "a", "promote this node");
-    find(
-        &mut scene,
-        "a",
-        fault(Code::MountWaits).with_advice([promote]),
-    );
+    find(&mut scene, "a", fault(Code::MountWaits).with([promote]));
     let restart = "a# systemctl restart repld@pbx";
     assert_eq!(scene.commands(), [restart, "a# replctl promote"]);
     scene.config.nodes[2].nbd_listen = Some("127.0.0.1:1".parse().unwrap());

@@ -1,7 +1,8 @@
 //! The verdict on a service that Pacemaker runs.
 
+use crate::admin::Problem;
 use crate::admin::facts::pacemaker::{AfterStop, Kind, NoView, Obstacle, View};
-use crate::admin::{Advice, Code, Finding, Health, Severity, Stopping};
+use crate::admin::{Advice, Code, Health, Stopping};
 use crate::fixtures::scene::Scene;
 
 const LATE: &str = "Pacemaker does not answer in time";
@@ -203,7 +204,9 @@ fn the_chosen_host_must_be_fit_and_its_repair_goes_through_a_standby() {
         .doing(crate::admin::advice::Action::StopNode);
     scene.finds(
         "b",
-        Finding::new(Code::DiskFull, Severity::Degraded, "full", "act").with_advice([restart]),
+        Problem::warning(Code::DiskFull, "full")
+            .fix("act")
+            .with([restart]),
     );
     assert!(matches!(scene.verdict().stop_of("a"), Stopping::NotYet(_)));
     let commands = scene.commands();

@@ -7,7 +7,7 @@ use crate::manager::admin::placement::Attachment;
 use crate::manager::admin::service::{Phase, ServiceReport, ServiceView};
 
 /// Returns two hosts that both have this finding, and a witness.
-fn ordered(finding: fn(&Config, &str) -> Finding, phase: Phase) -> Scene {
+fn ordered(finding: fn(&Config, &str) -> Problem, phase: Phase) -> Scene {
     let mut scene = Scene::with_failover("abw");
     for name in ["a", "b"] {
         scene.finds(name, finding(&scene.config, name));

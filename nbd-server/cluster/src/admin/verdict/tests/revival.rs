@@ -8,7 +8,7 @@ use crate::manager::admin::service::Phase;
 /// Changes a cluster, whose last node is given.
 type Fault = fn(&mut Scene, &str);
 
-fn stopped(scene: &mut Scene, name: &str, finding: Finding, phase: Option<Phase>) {
+fn stopped(scene: &mut Scene, name: &str, finding: Problem, phase: Option<Phase>) {
     scene.finds(name, finding);
     scene.report(name).service.get_or_insert_default().phase = phase;
 }

@@ -61,7 +61,7 @@ impl Scene {
         self.diagnosis(name).set_ailment(ailment);
     }
 
-    pub(super) fn finds(&mut self, name: &str, finding: Finding) {
+    pub(super) fn finds(&mut self, name: &str, finding: Problem) {
         let report = self.report(name);
         *report = Status {
             diagnosis: report.diagnosis.clone(),
@@ -80,7 +80,11 @@ impl Scene {
     }
 
     pub(super) fn codes(&self) -> Vec<String> {
-        self.verdict().causes.into_iter().map(|c| c.code).collect()
+        self.verdict()
+            .causes
+            .into_iter()
+            .map(|c| c.code_name().to_owned())
+            .collect()
     }
 
     #[track_caller]

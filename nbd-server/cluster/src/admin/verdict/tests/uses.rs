@@ -109,7 +109,7 @@ fn misplace_part(scene: &mut Scene, of: Use) {
         return find(
             scene,
             "b",
-            Finding::new(Code::NotReplicated, Severity::Degraded, text, "stop it"),
+            Problem::warning(Code::NotReplicated, text).fix("stop it"),
         );
     }
     let view = View {

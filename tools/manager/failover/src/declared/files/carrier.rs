@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use repl_base::system::mutex::lock;
-use repl_cluster::admin::problem::Problem;
-use repl_cluster::admin::{Finding, Severity};
+use repl_cluster::admin::Problem;
+use repl_cluster::admin::Severity;
 use repl_cluster::host::path_watch::PathWatch;
 use repl_service::files::carry::{self, Pass};
 use repl_service::files::class::Site;
@@ -55,12 +55,7 @@ impl Carrier {
                 false => Severity::Degraded,
             };
             let remedy = format!("repair that on {host}; it is tried again by itself");
-            Finding::new(
-                fault.code,
-                severity,
-                format!("on {host}, {}", fault.seen),
-                remedy,
-            )
+            Problem::new(fault.code, severity, format!("on {host}, {}", fault.text)).fix(remedy)
         };
         let mut findings = Vec::from_iter(faults.iter().take(FAULTS_MAX).map(describe));
         findings.extend(edits::finding(&files.config, host, &self.edits));

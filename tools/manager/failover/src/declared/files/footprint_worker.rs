@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use repl_base::system::mutex::lock;
-use repl_cluster::admin::{Code, Finding, Severity};
+use repl_cluster::admin::{Code, Problem};
 use repl_cluster::host::path_watch::PathWatch;
 use repl_cluster::manager::admin::files::{FilesReport, Stamp};
 use repl_cluster::manager::config::service::ServiceConfig;
@@ -25,7 +25,7 @@ pub(super) struct FootprintWorker {
     footprint: Option<Footprint>,
     is_unsaved: bool,
     /// The findings of the last reliable survey.
-    faults: Vec<Finding>,
+    faults: Vec<Problem>,
     /// Whether the last turn has found the service on this host.
     has_surveyed: bool,
     peers: BTreeMap<String, (Stamp, Summary)>,
@@ -33,8 +33,8 @@ pub(super) struct FootprintWorker {
     upgrade: Upgrade,
 }
 
-fn notice(text: String, remedy: &str) -> Finding {
-    Finding::new(Code::NotCompared, Severity::Notice, text, remedy)
+fn notice(text: String, remedy: &str) -> Problem {
+    Problem::notice(Code::NotCompared, text).fix(remedy)
 }
 
 impl FootprintWorker {
@@ -191,7 +191,7 @@ impl FootprintWorker {
         files: &Files,
         site: Site<'_>,
         watch: &PathWatch,
-        notices: &mut Vec<Finding>,
+        notices: &mut Vec<Problem>,
     ) -> Footprint {
         let last = self
             .footprint

@@ -7,7 +7,7 @@ use std::thread::Thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use repl_base::system::mutex::lock;
-use repl_cluster::admin::{Code, Finding, Severity};
+use repl_cluster::admin::{Code, Problem};
 use repl_cluster::manager::admin::offer::{OfferReport, Task};
 use repl_cluster::manager::admin::placement::Route;
 use repl_cluster::manager::admin::service::{Phase, ServiceReport};
@@ -102,8 +102,8 @@ impl Link {
     }
 }
 
-pub(super) fn notice(text: impl AsRef<str>) -> Finding {
-    Finding::new(Code::NotCompared, Severity::Notice, text, "")
+pub(super) fn notice(text: impl Into<String>) -> Problem {
+    Problem::notice(Code::NotCompared, text)
 }
 
 pub(super) fn unix_time() -> Duration {

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use repl_base::system::processes;
-use repl_cluster::admin::Finding;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::Node;
 use repl_cluster::manager::admin::offer::{Outcome, Port};
 use repl_cluster::manager::config::service::{Probe, ServiceConfig};
@@ -67,7 +67,7 @@ pub(super) struct Survey {
     gaps_since: Option<Instant>,
     is_settled: bool,
     outcome: Outcome,
-    about_certificates: Vec<Finding>,
+    about_certificates: Vec<Problem>,
 }
 
 impl Survey {
@@ -117,7 +117,7 @@ impl Survey {
         self.comparison.lacks_phone_port(record)
     }
 
-    pub(super) fn findings(&self) -> impl Iterator<Item = Finding> {
+    pub(super) fn findings(&self) -> impl Iterator<Item = Problem> {
         let has_lasted = self.gaps_since.is_some_and(|at| at.elapsed() >= QUIET_TIME);
         let gaps = self.outcome.gaps.iter().filter(move |_| has_lasted);
         self.about_certificates

@@ -12,7 +12,7 @@ use repl_base::system::systemd::Property::{
 };
 use repl_base::system::systemd::{self, Properties};
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::files::class::is_below;
 use repl_service::files::footprint::named;
@@ -198,13 +198,13 @@ impl Host {
                 Vec::from_iter(units.iter().map(|unit| unit.name.as_str())).join(", ")
             );
             let remedy = format!(
-                "Add each unit with --unit at the first protect. Later, run systemctl disable \
+                "add each unit with --unit at the first protect. Later, run systemctl disable \
                  --now for it on each host, append it to units under [service], run replctl \
                  adjust --all, and move the service. If every host needs a unit, add its file, \
                  such as {:?}, to local",
                 units.first()?.file
             );
-            Some(Problem::warning(Code::RiskyHost, seen).fix_after(". ", remedy))
+            Some(Problem::warning(Code::RiskyHost, seen).fix(remedy))
         };
         users.into_iter().filter_map(describe).collect()
     }
@@ -287,7 +287,7 @@ mod tests {
                 connected: clients_of(&["db".into()], &processes, &connections),
                 workers: vec!["worker"],
             };
-            match (host.problems(&service).pop().map(|fault| fault.seen), used) {
+            match (host.problems(&service).pop().map(|fault| fault.text), used) {
                 (Some(fault), Some(part)) => assert!(fault.contains(part), "{fault}"),
                 (fault, _) => assert_eq!(fault.as_deref(), used, "{shown}"),
             }

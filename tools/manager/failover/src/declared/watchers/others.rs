@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use nix::sys::stat::makedev;
 use repl_base::system::paths::{paths_in, settings_text};
 use repl_base::system::processes;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::host::shell::quoted;
 use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::processes::whole_host;

@@ -1,7 +1,7 @@
 //! Tells the faults that a drill's move has revealed from those that were known before it.
 
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::Config;
 
 use crate::relocate::nodes::Answers;
@@ -12,15 +12,11 @@ const OF_SERVICE: [Code; 2] = [Code::NotReplicated, Code::ServiceImpaired];
 /// Identifies a fault across a start of the service. Where the code does not suffice, this has the
 /// words too, without the numbers of processes and the host's name.
 fn identity(fault: &Problem) -> (Code, Vec<&str>) {
-    let words = fault.seen.split([' ', ',', ':', ';']);
+    let words = fault.text.split([' ', ',', ':', ';']);
     let lasting = words.filter(|word| {
-        OF_SERVICE.contains(&fault.code) && !is_on(fault, word) && word.parse::<u64>().is_err()
+        OF_SERVICE.contains(&fault.code) && !fault.is_of(word) && word.parse::<u64>().is_err()
     });
     (fault.code, lasting.collect())
-}
-
-fn is_on(fault: &Problem, host: &str) -> bool {
-    fault.host.as_deref() == Some(host)
 }
 
 /// Returns the faults for which a data host fails the drill, unless they were known before. The
@@ -39,7 +35,7 @@ pub(super) fn all(config: &Config, answers: &Answers) -> Vec<Problem> {
             }
         }
         for cause in causes.iter().filter(|c| c.node.as_ref() == Some(host)) {
-            let code = Code::named(&cause.code).unwrap_or(Code::NodeFault);
+            let code = cause.code;
             if cause.fails_drill() && code != Code::NotOffered && !OF_SERVICE.contains(&code) {
                 add(code, cause.text.clone());
             }
@@ -63,12 +59,12 @@ impl Known<'_> {
                 .faults
                 .iter()
                 .filter(|old| identity(old) == identity(new));
-            same.any(|old| is_on(old, host) || is_on(old, self.home))
+            same.any(|old| old.is_of(host) || old.is_of(self.home))
         };
         let new = present
             .into_iter()
-            .filter(|own| is_on(own, host) && !is_known(own));
-        new.map(|own| own.seen).collect()
+            .filter(|own| own.is_of(host) && !is_known(own));
+        new.map(|own| own.text).collect()
     }
 }
 

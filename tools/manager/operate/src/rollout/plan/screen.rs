@@ -2,6 +2,7 @@
 
 use repl_base::procedure::{Consent, Plan};
 use repl_cluster::admin::adjusted::{Line, Meaning};
+use repl_cluster::admin::{Code, warnings};
 use repl_service::files::carry::proposal::{self, Proposal, RISK};
 use repl_service::files::class::is_below;
 use repl_service::manifest;
@@ -76,7 +77,7 @@ impl Planner<'_> {
         let outcome = Vec::from_iter(stopped.map(line)).join("\n");
         Plan {
             summary,
-            warnings: self.left_behind(),
+            warnings: warnings(Code::NotReplicated, self.left_behind()),
             risks,
             steps,
             outcome,

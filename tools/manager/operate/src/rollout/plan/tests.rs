@@ -526,7 +526,7 @@ fn the_plan_names_the_data_that_stays_behind() {
     ] {
         let warnings = cluster.plan_if(as_is).warnings;
         assert!(
-            warnings.len() == 1 && warnings[0].contains(words),
+            warnings.len() == 1 && warnings[0].text.contains(words),
             "{warnings:?}"
         );
     }

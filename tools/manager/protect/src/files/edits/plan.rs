@@ -7,6 +7,7 @@ use repl_base::Failure;
 use repl_base::procedure::{self, Plan};
 use repl_base::text::line;
 use repl_base::ui::output::counted;
+use repl_cluster::admin::{Code, warnings};
 use repl_service::files::edits::EditId;
 use serde::{Deserialize, Serialize};
 
@@ -134,7 +135,7 @@ pub(super) fn plan(facts: &Facts, request: Request) -> Result<Plan<Step>, Failur
         )
     };
     Ok(Plan {
-        warnings: left.into_iter().map(stays).collect(),
+        warnings: warnings(Code::UnusedEdit, left.into_iter().map(stays)),
         ..Plan::new(steps.collect(), outcome)
     })
 }

@@ -29,7 +29,10 @@ fn a_refused_edit_gets_no_step_and_fails_the_command() {
     let planned = plan(&facts, TAKE).unwrap();
     let give = |name| format!("give the change of /etc/asterisk/own/{name} to the service");
     assert_eq!(planned.lines(), ["one", "two"].map(give));
-    assert_contains(&planned.warnings.concat(), &["own/link", "own/locked"]);
+    assert_contains(
+        &String::from_iter(planned.warnings.iter().map(|it| &*it.text)),
+        &["own/link", "own/locked"],
+    );
     assert_contains(&planned.outcome, &["own/one. Reload", "own/two. Reload"]);
     let refusal = require_all(&facts).unwrap_err().line();
     assert_contains(&refusal, &["it is a link", "chattr"]);

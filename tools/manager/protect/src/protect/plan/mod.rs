@@ -12,6 +12,7 @@ mod tests;
 mod way_back;
 
 use repl_base::{Failure, procedure};
+use repl_cluster::admin::{Code, warnings};
 use repl_cluster::manager::admin::inventory::Step as Stage;
 
 use super::args::Keep;
@@ -93,7 +94,8 @@ pub(super) fn plan(facts: &Facts, request: &Request) -> Result<Plan, Failure> {
         .iter()
         .any(|step| matches!(step.change, Change::ReloadRepld { .. }))
     {
-        plan.warnings.extend(check_reload(facts)?);
+        plan.warnings
+            .extend(warnings(Code::StaleConfig, check_reload(facts)?));
     }
     Ok(plan)
 }

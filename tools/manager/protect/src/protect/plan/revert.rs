@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use repl_base::Failure;
+use repl_cluster::admin::{Code, warnings};
 use repl_cluster::manager::admin::inventory::Step as Stage;
 
 use super::{
@@ -115,16 +116,18 @@ pub(super) fn take_data(facts: &Facts) -> Plan {
     let mut steps = begin(facts, progress);
     add_return(facts, progress, &mut steps);
     let mut plan = to_local(facts, steps);
-    plan.warnings.extend(match &facts.survey.left_behind {
+    let left_behind = match &facts.survey.left_behind {
         Some(paths) => left_behind_text(paths),
         None => Some(
             "files outside the directories of [service] stay on the volumes. The copy names them, \
              because the volumes are not mounted now."
                 .to_owned(),
         ),
-    });
+    };
+    plan.warnings = warnings(Code::NotReplicated, left_behind);
     let later = |why| format!("{why}. Run this command there later.");
-    plan.warnings.extend(facts.silent.iter().map(later));
+    plan.warnings
+        .extend(warnings(Code::Unprotected, facts.silent.iter().map(later)));
     plan
 }
 

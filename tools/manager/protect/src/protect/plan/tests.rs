@@ -217,7 +217,9 @@ fn other_edits_are_shown_and_stop_the_change_of_one_key() {
         plan(&facts, &request)
             .unwrap()
             .warnings
-            .concat()
+            .into_iter()
+            .map(|it| it.text)
+            .collect::<String>()
             .contains("[notify]")
     };
     assert!(
@@ -264,7 +266,11 @@ fn the_revert_of_a_mounted_disk_speaks_of_no_copy() {
 
 #[test]
 fn a_revert_names_the_files_that_stay_behind() {
-    assert!(plan(&last(|_| ()), &REVERT).unwrap().warnings[0].contains("/srv/pbx/recordings"));
+    assert!(
+        plan(&last(|_| ()), &REVERT).unwrap().warnings[0]
+            .text
+            .contains("/srv/pbx/recordings")
+    );
     assert!(
         changes(plan(&last(|f| f.survey.left_behind = None), &REVERT))
             .contains(&Change::NameLeftBehind)

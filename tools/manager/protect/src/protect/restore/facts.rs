@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use repl_cluster::admin::Problem;
 use repl_cluster::manager::admin::inventory::Step as Stage;
 use repl_cluster::manager::admin::placement::Orders;
 use repl_cluster::manager::admin::service::Phase;
@@ -90,7 +91,7 @@ pub(super) struct Backup {
     pub(super) time: String,
     /// The description for the operator.
     pub(super) text: String,
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Vec<Problem>,
     /// Whether the backup has a config.
     pub(super) is_described: bool,
     pub(super) volumes: Vec<Volume>,

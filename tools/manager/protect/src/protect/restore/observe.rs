@@ -11,6 +11,7 @@ use repl_base::system::paths::below;
 use repl_base::system::{programs, systemd};
 use repl_base::ui::when::Clock;
 use repl_cluster::admin::client::status_of;
+use repl_cluster::admin::{self, Code};
 use repl_cluster::manager::admin::placement::Orders;
 use repl_cluster::node::pacemaker;
 use repl_cluster::tls::identity::replctl;
@@ -169,9 +170,11 @@ pub(super) fn backup(
         programs::require(&["rsync", "blkid", mkfs])?;
     }
     let (old, mut fit) = (&source.description.config, Fit::of(&source.description)?);
-    let mut warnings = [&source.warnings[..], &fit.warnings].concat();
+    let mut warnings = admin::warnings(Code::Restore, source.warnings.clone());
+    warnings.extend(admin::warnings(Code::OtherSettings, fit.warnings.clone()));
     let moves = setup::choose_service(job, facts, wanted, &source)?;
-    warnings.extend(carried::fit_restore(job, old, &mut fit.settings));
+    let of_carried = carried::fit_restore(job, old, &mut fit.settings);
+    warnings.extend(admin::warnings(Code::NotCarried, of_carried));
     let work = Work {
         download: facts.download_dir(request),
         has_scratch: request.scratch.is_some(),

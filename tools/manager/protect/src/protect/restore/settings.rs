@@ -9,6 +9,7 @@ use repl_base::Failure;
 use repl_base::procedure::{Plan, Procedure};
 use repl_base::system::anchor::{Anchor, Entry};
 use repl_base::system::tree::cannot;
+use repl_cluster::admin::{Code, warnings};
 use repl_cluster::host::{bounded, durable};
 use repl_service::backups::description::{Description, Setting};
 
@@ -103,7 +104,7 @@ impl Procedure for OnlySettings<'_> {
         let facts = observe(self.backup, &fit, self.config_file);
         self.planned = fit.settings;
         Ok(Plan {
-            warnings: fit.warnings,
+            warnings: warnings(Code::OtherSettings, fit.warnings),
             ..plan(&facts, &aside(self.config_file))?
         })
     }

@@ -1,6 +1,7 @@
 //! Fits the backup's service to a new host, with the checks and the choices of `protect`.
 
 use repl_base::Failure;
+use repl_cluster::admin::{Code, Problem, warnings};
 use repl_cluster::manager::admin::inventory::Query;
 use repl_service::hosts::Others;
 
@@ -84,7 +85,7 @@ pub(super) fn observe(
     job: &mut Job<'_>,
     others: &Others<'_>,
     work: &Work,
-    warnings: &mut Vec<String>,
+    found: &mut Vec<Problem>,
 ) -> Result<Setup, Failure> {
     checks::programs(job, &[])?;
     checks::directories(job)?;
@@ -100,20 +101,21 @@ pub(super) fn observe(
         .map_err(|why| failed!("{why}; --address sets another virtual address"))?;
     others.compare(&job.service, &work.fit.stats(), None)?;
     policy::choose(job, None)?;
-    warnings.extend(network::warnings(&job.service));
-    warnings.extend(crate::protect::local_dirs::warnings(job)?);
-    warnings.extend(undo_file::choose(job, None, None)?);
+    found.extend(network::warnings(&job.service));
+    found.extend(crate::protect::local_dirs::warnings(job)?);
+    found.extend(warnings(Code::NoUndo, undo_file::choose(job, None, None)?));
     // The new hosts get a spare path only if the old ones had one.
     let is_declined = !spare_path::is_in(&work.source.description.config);
-    warnings.extend(spare_path::choose(job, others, None, is_declined)?);
-    warnings.extend(work.moves.iter().map(|(old, new)| {
+    let of_spares = spare_path::choose(job, others, None, is_declined)?;
+    found.extend(warnings(Code::NoSparePath, of_spares));
+    let moves = work.moves.iter().map(|(old, new)| {
         format!(
             "the service moves from {old} to {new}. Asterisk's bind lines follow; change the \
              phones and trunks."
         )
-    }));
-    warnings
-        .push("the service will register with its trunks. The old hosts must be off.".to_owned());
+    });
+    let trunks = "the service will register with its trunks. The old hosts must be off.";
+    found.extend(warnings(Code::Restore, moves.chain([trunks.to_owned()])));
     let not_loaded = others.inventory(job.node, &Query::default())?.not_loaded;
     let written = [job.config.file.clone(), old_config(&job.config.file)];
     Ok(Setup {

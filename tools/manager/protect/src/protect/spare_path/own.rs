@@ -6,7 +6,7 @@ use netlink_packet_core::NLM_F_DUMP;
 use netlink_packet_route::RouteNetlinkMessage::{self, GetAddress, NewAddress};
 use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage};
 use repl_base::system::netlink;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::Node;
 use repl_cluster::manager::config::service::VirtualAddress;
 

@@ -7,7 +7,7 @@ use repl_base::system::anchor::Anchor;
 use repl_base::system::mounts;
 use repl_base::system::programs::is_in_path;
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::host::shell::quoted;
 use repl_cluster::manager::config::service::{ServiceConfig, has_host_identity};
 use repl_cluster::manager::host::settings;
@@ -236,7 +236,7 @@ pub fn skipped_hooks(service: &ServiceConfig) -> Result<Vec<Problem>, Problem> {
         .map(Sources::of)
         .flat_map(|sources| sources.skipped_hook().into_iter().chain(sources.invalid))
         .collect();
-    Ok(repl_check::warnings(Code::RiskyHost, hooks))
+    Ok(repl_cluster::admin::warnings(Code::RiskyHost, hooks))
 }
 
 /// Returns the shell line that creates the containers of this one's project, without starting them.

@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 
 use repl_base::system::mounts;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::host::mount_table::Mount;
 use repl_cluster::host::path_watch::PathWatch;
 use repl_cluster::manager::config::service::is_host_identity;

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use repl_cluster::admin::{Advice, Code, Finding, Severity};
+use repl_cluster::admin::{Advice, Code, Problem};
 use repl_cluster::config::Config;
 use repl_cluster::host::path_watch::PathWatch;
 
 use super::{Footprint, directories};
 use crate::files::class::Site;
-use crate::files::words::{SEE_STATUS, arguments, some_of, word};
+use crate::files::words::{arguments, some_of, word};
 
 impl Footprint {
     /// `standby` is a host with its [`Self::spares`].
@@ -19,7 +19,7 @@ impl Footprint {
         site: Site<'_>,
         standby: Option<(&String, &BTreeSet<PathBuf>)>,
         watch: &PathWatch,
-    ) -> Vec<Finding> {
+    ) -> Vec<Problem> {
         let own = [
             self.loss(site, standby),
             self.local_renewal(config),
@@ -31,7 +31,7 @@ impl Footprint {
             .collect()
     }
 
-    fn local_renewal(&self, config: &Config) -> Option<Finding> {
+    fn local_renewal(&self, config: &Config) -> Option<Problem> {
         let (me, paths) = (&self.host, arguments(self.copied_lineages.keys())?);
         let shown = self
             .copied_lineages
@@ -53,20 +53,16 @@ impl Footprint {
                 "if each host has its own renewal, use local instead of carry",
             ),
         ];
-        Some(
-            Finding::new(Code::NotCarried, Severity::Degraded, text, SEE_STATUS)
-                .with_advice(advice),
-        )
+        Some(Problem::warning(Code::NotCarried, text).with(advice))
     }
 
-    fn use_of_own_files(&self) -> Option<Finding> {
+    fn use_of_own_files(&self) -> Option<Problem> {
         let (me, files) = (&self.host, &self.used_own_files);
         let text = format!(
             "the service uses {}, which {me} had before the service came, and which does not follow it",
             some_of(files.iter().map(word))
         );
         let remedy = "remove the file, or change its contents or its mode, so that it follows";
-        (!files.is_empty())
-            .then(|| Finding::new(Code::NotCarried, Severity::Degraded, text, remedy))
+        (!files.is_empty()).then(|| Problem::warning(Code::NotCarried, text).fix(remedy))
     }
 }

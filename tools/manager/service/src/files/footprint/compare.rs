@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use repl_base::system::mounts;
-use repl_cluster::admin::{Advice, Code, Finding, Severity};
+use repl_cluster::admin::{Advice, Code, Problem};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::mount_table::Mount;
 use repl_cluster::host::path_watch::PathWatch;
@@ -20,7 +20,7 @@ use super::{Examiner, Footprint, Item, Reason, directories, named};
 use crate::files::carry::Ledger;
 use crate::files::class::{self, Class, Site, is_mailer};
 use crate::files::packages;
-use crate::files::words::{SEE_STATUS, arguments, some_of, word};
+use crate::files::words::{arguments, some_of, word};
 
 const EFFECT: &str = "so the service may not work on one of them";
 const CARRIED_AT_ONCE_MAX: usize = 12;
@@ -79,7 +79,7 @@ impl Examiner {
         site: Site<'_>,
         model: &Footprint,
         watch: &PathWatch,
-    ) -> Vec<Finding> {
+    ) -> Vec<Problem> {
         let Ok((_, active)) = config.node(&model.host) else {
             return Vec::new();
         };
@@ -109,12 +109,12 @@ impl Examiner {
     }
 }
 
-fn finding(text: String, advice: Vec<Advice>) -> Finding {
-    Finding::new(Code::OtherSettings, Severity::Degraded, text, SEE_STATUS).with_advice(advice)
+fn finding(text: String, advice: Vec<Advice>) -> Problem {
+    Problem::warning(Code::OtherSettings, text).with(advice)
 }
 
-fn notice(text: String, remedy: &str) -> Finding {
-    Finding::new(Code::OtherSettings, Severity::Notice, text, remedy)
+fn notice(text: String, remedy: &str) -> Problem {
+    Problem::notice(Code::OtherSettings, text).fix(remedy)
 }
 
 /// Whether a name from another host cannot pass for an option.
@@ -143,7 +143,7 @@ impl<'a> Comparison<'a> {
             || LOGIN_MODULES.iter().any(|start| name.starts_with(start))
     }
 
-    fn owners(&self) -> Vec<Finding> {
+    fn owners(&self) -> Vec<Problem> {
         let me = &self.site.node.name;
         let is_missing = |(kind, name): &&(Kind, String)| {
             is_name(name) && id_of(*kind, name).is_none() && !self.model.accounts.contains_key(name)
@@ -169,7 +169,7 @@ impl<'a> Comparison<'a> {
             .collect()
     }
 
-    fn packages(&self) -> Vec<Finding> {
+    fn packages(&self) -> Vec<Problem> {
         let (active, me) = (&self.active.name, &self.site.node.name);
         let (mut lacking_here, mut lacking_there, mut others) =
             (Vec::new(), Vec::new(), Vec::new());
@@ -210,7 +210,7 @@ impl<'a> Comparison<'a> {
         found
     }
 
-    fn accounts(&mut self) -> Vec<Finding> {
+    fn accounts(&mut self) -> Vec<Problem> {
         let (active, me) = (&self.active.name, &self.site.node.name);
         let judge = |(name, theirs): (&String, &Account)| {
             let (user, id) = (word(name), theirs.id);
@@ -279,7 +279,7 @@ impl<'a> Comparison<'a> {
         (path.is_absolute() && is_compared && !mounts::may_hang(table, &place)).then_some(place)
     }
 
-    fn files(&mut self, watch: &PathWatch) -> Vec<Finding> {
+    fn files(&mut self, watch: &PathWatch) -> Vec<Problem> {
         let (table, mut grave, mut slight) = (mounts::around_shares(), Vec::new(), Vec::new());
         let (series, mut tops) = (Series::of(self.model), BTreeSet::new());
         for (path, item) in &self.model.files {
@@ -337,7 +337,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// A start leaves this host's own files in place, and a server would read some of them.
-    fn own_carried_settings(&self, watch: &PathWatch) -> Option<Finding> {
+    fn own_carried_settings(&self, watch: &PathWatch) -> Option<Problem> {
         let ledger = Ledger::peek(&self.site.node.data_dir, watch);
         let own = ledger.unshared().filter(|path| {
             (is_in_open_list(path) || self.site.service.carry.contains(path))
@@ -352,7 +352,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// The footprint cannot list a drop-in that only the standby has.
-    fn own_drop_ins(&self, watch: &PathWatch) -> Option<Finding> {
+    fn own_drop_ins(&self, watch: &PathWatch) -> Option<Problem> {
         let members = self.model.members.iter().filter(|unit| is_name(unit));
         let units = Vec::from_iter(self.site.service.units.iter().chain(members).cloned());
         let places =

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use repl_base::system::mounts;
-use repl_cluster::admin::{Advice, Code, Finding, Severity};
+use repl_cluster::admin::{Advice, Code, Problem, Severity};
 use repl_cluster::host::path_watch::PathWatch;
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,7 @@ use super::series::is_variable;
 use super::{Footprint, Reason, named};
 use crate::files::class::{self, Class, Site, is_below};
 use crate::files::state::{Access, Place};
-use crate::files::words::{SEE_STATUS, some_of, word};
+use crate::files::words::{some_of, word};
 
 const ADVISED_MAX: usize = 6;
 /// systemd creates the directories that these keys of a unit name.
@@ -126,7 +126,7 @@ pub(super) fn lasting_part(dir: &Path) -> &Path {
 }
 
 /// Names the directories that the service could not use on this host.
-pub(super) fn findings(site: Site<'_>, model: &Footprint, watch: &PathWatch) -> Vec<Finding> {
+pub(super) fn findings(site: Site<'_>, model: &Footprint, watch: &PathWatch) -> Vec<Problem> {
     let (me, table, mut faulty) = (&site.node.name, mounts::around_shares(), Vec::new());
     for (path, dir) in &model.directories {
         let place = mounts::real(&table, path);
@@ -152,11 +152,7 @@ pub(super) fn findings(site: Site<'_>, model: &Footprint, watch: &PathWatch) -> 
             .iter()
             .take(ADVISED_MAX)
             .map(|(path, dir, _)| dir.advice(me, path));
-        let remedy = match severity {
-            Severity::Notice => "create it with the same owner, if the service needs it",
-            _ => SEE_STATUS,
-        };
-        let finding = Finding::new(Code::MissingFile, severity, text, remedy).with_advice(advice);
+        let finding = Problem::new(Code::MissingFile, severity, text).with(advice);
         found.extend((!dirs.is_empty()).then_some(finding));
     }
     found

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use repl_base::system::mounts;
-use repl_cluster::admin::{Advice, Code, Finding, Severity};
+use repl_cluster::admin::{Advice, Code, Problem};
 use repl_cluster::host::mount_table::Mount;
 use repl_cluster::host::path_watch::PathWatch;
 use repl_cluster::manager::node::software::usual_paths;
@@ -149,7 +149,7 @@ impl Neighbours {
         model: &Footprint,
         packages: &mut Packages,
         watch: &PathWatch,
-    ) -> Vec<Finding> {
+    ) -> Vec<Problem> {
         if site.service.carry.is_empty() {
             return Vec::new();
         }
@@ -177,15 +177,15 @@ impl Neighbours {
         };
         let harmed = Users::from_iter(users.extract_if(.., ends));
         let remedy = format!("{OWN_FILES}, or accept that with replctl files local SETTING");
-        let others = describe(me, &users)
-            .map(|text| Finding::new(Code::OldCopy, Severity::Notice, text, remedy));
+        let others =
+            describe(me, &users).map(|text| Problem::notice(Code::OldCopy, text).fix(remedy));
         self.old_certificate(site, &model.host, &harmed)
             .into_iter()
             .chain(others)
             .collect()
     }
 
-    fn old_certificate(&self, site: Site<'_>, active: &str, users: &Users) -> Option<Finding> {
+    fn old_certificate(&self, site: Site<'_>, active: &str, users: &Users) -> Option<Problem> {
         let used = || users.values().flatten();
         let ending = Vec::from_iter(
             self.ending
@@ -200,7 +200,7 @@ impl Neighbours {
         );
         if users.is_empty() {
             let remedy = "a failover or replctl drill installs it";
-            return Some(Finding::new(Code::OldCopy, Severity::Notice, text, remedy));
+            return Some(Problem::notice(Code::OldCopy, text).fix(remedy));
         }
         let text = format!(
             "another server uses an old certificate through {}: {text}",
@@ -221,11 +221,7 @@ impl Neighbours {
                     command,
                 )
             });
-        let finding = Finding::new(Code::OldCopy, Severity::Degraded, text, OWN_FILES);
-        Some(
-            finding
-                .with_advice([Advice::manual(me, OWN_FILES)])
-                .with_advice(copy),
-        )
+        let finding = Problem::warning(Code::OldCopy, text);
+        Some(finding.with([Advice::manual(me, OWN_FILES)]).with(copy))
     }
 }

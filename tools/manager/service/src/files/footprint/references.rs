@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use repl_base::system::mounts;
-use repl_cluster::admin::{Advice, Code, Finding, Severity};
+use repl_cluster::admin::{Advice, Code, Problem};
 use repl_cluster::host::mount_table::Mount;
 use serde::{Deserialize, Serialize};
 
@@ -61,7 +61,7 @@ impl Footprint {
         &self,
         site: Site<'_>,
         standby: Option<(&String, &BTreeSet<PathBuf>)>,
-    ) -> Option<Finding> {
+    ) -> Option<Problem> {
         self.lost().next()?;
         let shown = self
             .lost()
@@ -84,11 +84,7 @@ impl Footprint {
             ))
         });
         let remedy = "put the file back, or remove it from that setting";
-        let finding = Finding::new(Code::MissingFile, Severity::Degraded, text, remedy);
-        Some(
-            finding
-                .with_advice([Advice::manual(me, remedy)])
-                .with_advice(copy),
-        )
+        let finding = Problem::warning(Code::MissingFile, text);
+        Some(finding.with([Advice::manual(me, remedy)]).with(copy))
     }
 }

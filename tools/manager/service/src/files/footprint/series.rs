@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::path::Path;
 
-use repl_cluster::admin::{Advice, Code, Finding, Severity};
+use repl_cluster::admin::{Advice, Code, Problem};
 use repl_cluster::config::Config;
 
 use super::look::Look;
 use super::{Footprint, Item, named};
 use crate::files::class::{self, Site};
-use crate::files::words::{SEE_STATUS, word};
+use crate::files::words::word;
 use crate::systems::roots;
 
 /// More written files than this in one directory are a series, whatever their names.
@@ -100,7 +100,7 @@ impl<'a> Series<'a> {
     }
 
     /// The text names no file, so a further one raises no new alert.
-    pub(super) fn finding(&self, config: &Config, site: Site<'_>, top: &Path) -> Finding {
+    pub(super) fn finding(&self, config: &Config, site: Site<'_>, top: &Path) -> Problem {
         let (active, dir) = (&self.model.host, word(top));
         let text = format!(
             "the service writes files to {dir} and reads them again, but they do not follow it to {}",
@@ -127,6 +127,6 @@ impl<'a> Series<'a> {
                 "otherwise add their directory to directories under [service], and run replctl adjust --all",
             ),
         ];
-        Finding::new(Code::OtherSettings, Severity::Degraded, text, SEE_STATUS).with_advice(advice)
+        Problem::warning(Code::OtherSettings, text).with(advice)
     }
 }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 
 use super::sections::{Reader, Section, bind_address, replicated};
 use crate::offer::{Answers, Item, tcp, udp};
@@ -134,8 +134,8 @@ pub fn problems(dir: &Path, addresses: &[IpAddr], sends_from_address: bool) -> V
             dir.join(FILE).display()
         );
         let remedy =
-            format!("Add one with bind={ip}, or set udpbindaddr={ip} in sip.conf for chan_sip.");
-        return vec![Problem::warning(Code::RiskySetting, seen).fix_after(". ", remedy)];
+            format!("add one with bind={ip}, or set udpbindaddr={ip} in sip.conf for chan_sip");
+        return vec![Problem::warning(Code::RiskySetting, seen).fix(remedy)];
     }
     let warning = |Transport {
                        place,
@@ -156,8 +156,8 @@ pub fn problems(dir: &Path, addresses: &[IpAddr], sends_from_address: bool) -> V
         };
         let wanted = SocketAddr::new(*ip, port);
         let seen = format!("{place} binds to {own}, so {effect}");
-        let remedy = format!("Set bind={wanted} for it.");
-        Some(Problem::warning(Code::RiskySetting, seen).fix_after(". ", remedy))
+        let remedy = format!("set bind={wanted} for it");
+        Some(Problem::warning(Code::RiskySetting, seen).fix(remedy))
     };
     transports.into_iter().filter_map(warning).collect()
 }
@@ -182,8 +182,8 @@ pub(crate) fn nat_problems(dir: &Path, public: &str) -> Vec<Problem> {
         if !bind.ip().is_unspecified() {
             let (own, port) = (bind.ip(), bind.port());
             let seen = format!("{place} binds to {own}, which the other hosts lack");
-            let remedy = format!("Set bind=0.0.0.0:{port} for it.");
-            warnings.push(Problem::warning(Code::RiskySetting, seen).fix_after(". ", remedy));
+            let remedy = format!("set bind=0.0.0.0:{port} for it");
+            warnings.push(Problem::warning(Code::RiskySetting, seen).fix(remedy));
         }
         // A host name may lead to the public address.
         let fits = |value: &String| value == public || value.parse::<IpAddr>().is_err();
@@ -193,8 +193,8 @@ pub(crate) fn nat_problems(dir: &Path, public: &str) -> Vec<Problem> {
         {
             let keys = EXTERNAL_KEYS.join(" and ");
             let seen = format!("{place} does not announce {public}, so calls may have no audio");
-            let remedy = format!("Set {keys} to it.");
-            warnings.push(Problem::warning(Code::RiskySetting, seen).fix_after(". ", remedy));
+            let remedy = format!("set {keys} to it");
+            warnings.push(Problem::warning(Code::RiskySetting, seen).fix(remedy));
         }
     }
     warnings

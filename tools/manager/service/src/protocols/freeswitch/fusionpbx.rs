@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use repl_base::system::paths::real;
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::manager::config::service::ServiceConfig;
 use servers::freeswitch::{FUSIONPBX_CACHE, FUSIONPBX_CONFIG, MUSIC_DIR};
 

@@ -2,7 +2,7 @@
 
 use repl_base::system::programs;
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::manager::config::service::ServiceConfig;
 
 use super::settings::Settings;

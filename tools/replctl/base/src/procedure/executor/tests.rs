@@ -1,5 +1,7 @@
 use std::cell::RefCell;
 
+use repl_cluster::admin::{Code, Problem};
+
 use super::*;
 
 impl Step for &str {
@@ -125,12 +127,12 @@ fn the_rescue_is_armed_from_before_the_first_step_until_after_the_last() {
 fn a_dry_run_shows_the_plan_and_changes_nothing() {
     let plan = Plan {
         summary: "Found\n\n".into(),
-        warnings: vec!["old".into()],
+        warnings: vec![Problem::warning(Code::OldCopy, "old")],
         ..risky()
     };
     assert_eq!(
         Bench::new(&[plan], &[]).run(true, true),
-        "Found\n|Warning: old\n|All checks pass. Nothing was changed. The steps would be:\n  1. \
+        "Found\n|Warning: old [old-copy]\n|All checks pass. Nothing was changed. The steps would be:\n  1. \
          stop\n  2. copy|needs confirmation: calls end"
     );
     assert_eq!(

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use repl_cluster::admin::primary::primary_among;
 use repl_cluster::admin::{
-    Cause, Connection, DiskState, Judgement, PeerStatus, Replication, Role, Status,
+    Connection, DiskState, Judgement, PeerStatus, Problem, Replication, Role, Status,
 };
 use repl_cluster::config::size;
 
@@ -133,7 +133,7 @@ pub(super) fn is_connected(peer: &PeerStatus) -> bool {
 }
 
 /// Returns the remarks about a node that answered.
-fn remarks(report: &Status, causes: &[Cause]) -> Vec<String> {
+fn remarks(report: &Status, causes: &[Problem]) -> Vec<String> {
     let texts = report.notices_beside(causes).into_iter();
     let texts = texts.chain(integrity(&report.integrity));
     texts.filter(|text| !text.is_empty()).collect()
@@ -144,7 +144,7 @@ fn unreachable_remarks(
     name: &str,
     why: &str,
     answers: &[Asked<'_>],
-    causes: &[Cause],
+    causes: &[Problem],
 ) -> Vec<String> {
     let say = |(node, peer): (&str, &PeerStatus)| {
         let reason = peer.connection_reason.as_deref();
@@ -152,7 +152,9 @@ fn unreachable_remarks(
         format!("{node} says {}{reason}", peer.connection)
     };
     let others = views(name, answers).map(say);
-    let is_quoted = causes.iter().any(|c| c.quotes_silence_of(name));
+    let is_quoted = causes
+        .iter()
+        .any(|c| c.quoted_silence.as_deref() == Some(name));
     let error = (!is_quoted).then(|| why.to_owned());
     error.into_iter().chain(others).collect()
 }

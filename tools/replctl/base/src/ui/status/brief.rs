@@ -1,18 +1,57 @@
 //! Formats the status for a terminal: the verdict, the faults with their steps, and a few facts.
-//! A table appears only if something in it is wrong.
+//! A table appears only if something in it is wrong. The least urgent parts give way, so that the
+//! whole fits a screen.
 
 use repl_cluster::admin::file_system::FileSystem;
 use repl_cluster::admin::paths::PathState;
 use repl_cluster::admin::undo::UndoState;
-use repl_cluster::admin::{Code, DiskState, Health, Judgement, Role, Status};
+use repl_cluster::admin::{Code, DiskState, Health, Judgement, Problem, Role, Severity, Status};
 use repl_cluster::config::{Config, Node};
 
 use super::all::{self, Asked};
 use super::{
-    backup, bytes, contested_writers, headline, health, mounts, paint, paragraphs, paths,
-    process_faults, served, steps, title, undo,
+    backup, bytes, contested_writers, headline, mounts, paths, process_faults, served, steps,
+    title, undo,
 };
 use crate::ui::explain::hint_for;
+
+const LINES_MAX: usize = 24;
+const COLUMNS: usize = 100;
+const MORE: &str = "  more: replctl status --all --verbose";
+const LAST_RESORT: &str = ", also for a last resort that can lose data";
+/// The causes that end only when the operator gives up the data or the files of one side.
+const CHOICES: [Code; 6] = [
+    Code::SplitBrain,
+    Code::Conflict,
+    Code::Standalone,
+    Code::NotAdmitted,
+    Code::OtherSettings,
+    Code::StaleConfig,
+];
+
+/// The screen, as far as it is filled.
+#[derive(Default)]
+struct Page {
+    text: String,
+    lines: usize,
+    /// Whether `--verbose` has a part that this screen lacks.
+    is_partial: bool,
+}
+
+impl Page {
+    /// Adds `part` if it leaves room for the last two lines, and returns whether it does.
+    fn add(&mut self, part: &str) -> bool {
+        let height = |line| console::measure_text_width(line).div_ceil(COLUMNS).max(1);
+        let lines = self.lines + part.lines().map(height).sum::<usize>();
+        let fits = lines + 2 <= LINES_MAX || self.text.is_empty();
+        if fits {
+            self.lines = lines;
+            self.text += part;
+        }
+        self.is_partial |= !fits;
+        fits
+    }
+}
 
 /// Formats the short screen on the host of `me`.
 pub fn brief(
@@ -45,40 +84,75 @@ pub fn brief(
     facts += &all::progress(answers);
     facts += &all::remark_lines(verdict, answers, is_unexplained);
     facts.extend(reports.iter().map(|report| oddities(report)));
-    let codes = reports.iter().flat_map(|report| report.codes(config));
-    format!(
-        "{}{}\n{facts}{}",
-        verdict_and_causes(&config.resource, verdict, colour),
-        faulty_tables(answers, &reports, colour),
-        hint_for(&verdict.causes, codes)
-    )
+    let (mut page, shown) = verdict_and_causes(&config.resource, verdict, colour);
+    page.add(&faulty_tables(answers, &reports, colour));
+    if page.add("\n") {
+        facts
+            .split_inclusive('\n')
+            .for_each(|line| _ = page.add(line));
+    }
+    let losses = |causes: &[Problem]| {
+        causes
+            .iter()
+            .flat_map(|c| &c.advice)
+            .filter(|s| s.loses.is_some())
+            .count()
+    };
+    if losses(&shown) < losses(&verdict.causes) {
+        page.text += &format!("{MORE}{LAST_RESORT}\n");
+    } else if page.is_partial || shown.len() < verdict.causes.len() {
+        page.text += &format!("{MORE}\n");
+    }
+    page.text + &hint_for(&shown[..shown.len().min(3)], [])
 }
 
-/// The first three lines have the verdict, the most urgent fault, and its first step. The summary
-/// comes first if it states the fault itself: an outage, a split or a lost node.
-fn verdict_and_causes(resource: &str, verdict: &Judgement, colour: bool) -> String {
+/// Begins the page with the effect on the service, the most urgent cause and its steps. Also
+/// returns the causes that are on the page.
+fn verdict_and_causes(resource: &str, verdict: &Judgement, colour: bool) -> (Page, Vec<Problem>) {
+    let (mut page, mut shown) = (Page::default(), Vec::<Problem>::new());
     let mut causes = verdict.causes.clone();
-    if verdict.faults().next().is_none() {
-        return headline(resource, verdict, colour) + &paragraphs(&causes, colour);
-    }
     // A fault without steps waits for the repair of another one. A last resort keeps its place.
     let repair = verdict.faults().position(|cause| !cause.advice.is_empty());
-    let repair = repair.filter(|at| causes[*at].advice[0].loses.is_none());
-    let first = causes.remove(repair.unwrap_or(0));
-    let fault = format!("{}\n{}", title(&first), steps(&first, colour));
-    let top = if verdict.health == Health::Down || verdict.is_split() || first.is(Code::NodeDown) {
-        headline(resource, verdict, colour) + &fault
-    } else {
-        let state = paint(&health(verdict.health), colour);
-        // The summary counts on a standby whose difference does not prevent a start.
-        let limit = if first.is(Code::OtherSettings) && verdict.has_successor {
-            "apart from this difference: "
-        } else {
+    if let Some(at) = repair.filter(|at| causes[*at].advice[0].loses.is_none()) {
+        causes[..=at].rotate_right(1);
+    }
+    // The verdict counts on a standby whose difference does not prevent a start.
+    let differs = verdict.faults().any(|cause| cause.is(Code::OtherSettings));
+    let limit = (differs && verdict.has_successor).then_some(", apart from the difference below");
+    let head = headline(resource, verdict, colour);
+    page.add(&format!(
+        "{}{}\n",
+        head.trim_end(),
+        limit.unwrap_or_default()
+    ));
+    for mut cause in causes {
+        let is_first = shown.is_empty();
+        let is_repeated = !cause.is(Code::NodeDown) && shown.iter().any(|old| old.is(cause.code));
+        let has_harmless = cause.advice.iter().any(|step| step.loses.is_none());
+        if !is_first && cause.severity != Severity::Notice && (cause.is_effect() || !has_harmless)
+            || is_repeated
+        {
+            continue;
+        }
+        if !is_first || has_harmless && !CHOICES.contains(&cause.code) {
+            cause.advice.retain(|step| step.loses.is_none());
+        }
+        let gap = if is_first && verdict.health != Health::Ok {
             ""
+        } else {
+            "\n"
         };
-        format!("{resource} is {state}: {fault}{limit}{}\n", verdict.summary)
-    };
-    top + &paragraphs(&causes, colour)
+        let first_step = steps(cause.advice.first(), colour);
+        if page.add(&format!("{gap}{}{first_step}", title(&cause))) {
+            let later = cause.advice.iter().skip(1);
+            let count = later
+                .take_while(|step| page.add(&steps([*step], colour)))
+                .count();
+            cause.advice.truncate(1 + count);
+            shown.push(cause);
+        }
+    }
+    (page, shown)
 }
 
 fn is_sound(answer: &Asked<'_>) -> bool {

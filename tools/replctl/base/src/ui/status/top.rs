@@ -5,6 +5,9 @@ use repl_cluster::admin::Judgement;
 use super::{Cell, aligned, bytes, headings, plain};
 use crate::ui::top::{Part, Rate, Top};
 
+/// Writes always have a slowest part. From this time on, it reads as a fault.
+const SLOW_MS: f64 = 50.0;
+
 /// Formats one screen: the verdict, the volumes, the data nodes, and what writes wait for.
 pub fn top(resource: &str, verdict: &Judgement, top: &Top, colour: bool) -> String {
     let mut out = super::headline(resource, verdict, colour);
@@ -12,7 +15,8 @@ pub fn top(resource: &str, verdict: &Judgement, top: &Top, colour: bool) -> Stri
         verdict
             .causes
             .iter()
-            .map(|c| format!("  {} [{}]\n", c.text, c.code)),
+            .filter(|_| verdict.unused.is_none())
+            .map(|c| format!("  {} [{}]\n", c.text, c.code_name())),
     );
     let mut volumes = headings("VOLUME,READS/S,READ/S,LATENCY,WRITES/S,WRITTEN/S,LATENCY");
     for volume in &top.volumes {
@@ -56,8 +60,13 @@ fn conclusion(top: &Top) -> String {
         Part::Quorum => "a majority of the nodes; run replctl status --all".to_owned(),
         Part::Hold => format!("replctl resume-io on {node}"),
     };
-    let time = wait.latency_ms.map(|ms| format!(" ({})", latency(ms)));
-    format!("writes wait for {part}{}", time.unwrap_or_default())
+    match wait.latency_ms {
+        Some(ms) if ms < SLOW_MS && wait.part != Part::Stores => {
+            format!("a write takes {}; its slowest part is {part}", latency(ms))
+        }
+        Some(ms) => format!("writes wait for {part} ({})", latency(ms)),
+        None => format!("writes wait for {part}"),
+    }
 }
 
 fn rate(rate: &Rate) -> [Cell; 3] {

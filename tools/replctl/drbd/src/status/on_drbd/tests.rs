@@ -52,7 +52,7 @@ fn assert_shows(facts: &Facts<'_>, words: &[&str], steps: &[&str]) {
         )
     };
     assert_eq!(Vec::from_iter(finding.advice.iter().map(show)), steps);
-    assert_contains(&finding.remedy, &[&finding.advice[0].host]);
+    assert_contains(&finding.remedy(), &[&finding.advice[0].host]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The ways out of an interrupted restore. None of them needs the repository.
 
 use repl_base::Failure;
+use repl_cluster::admin::{Code, Problem, warnings};
 use repl_cluster::manager::admin::inventory::Step as Stage;
 
 use super::{Goal, Plan, end, is_supervised, refuse, start_and_end, take_volumes, texts};
@@ -140,7 +141,7 @@ pub(super) fn tidy(facts: &Facts, progress: &Progress, host: &str, goal: &Goal) 
     let summary = format!("A restore was interrupted here, but the service runs on {host} by now.");
     let risk = "that restore is closed, and no data changes";
     Plan {
-        warnings: Vec::from_iter(warning),
+        warnings: warnings(Code::Restore, warning),
         ..short_plan(&summary, risk, steps, outcome)
     }
 }
@@ -189,16 +190,17 @@ pub(super) fn abandon(facts: &Facts, earlier: Option<&Progress>) -> Result<Plan,
     let mut plan = short_plan(&summary, effect, steps, &outcome);
     if stopped.is_on && !starts {
         let start = facts.command("service start");
-        plan.warnings.push(format!(
-            "the service stays stopped until you run `{start}`."
-        ));
+        let text = format!("the service stays stopped until you run `{start}`.");
+        plan.warnings
+            .push(Problem::warning(Code::ServiceStopped, text));
     }
     if progress.is_switching {
-        plan.warnings.push(format!(
+        let text = format!(
             "this host's own units stay disabled, and the changes to its config and its local \
              settings stay. {} has the original settings.",
             aside(&facts.config_file).display()
-        ));
+        );
+        plan.warnings.push(Problem::warning(Code::Restore, text));
     }
     Ok(plan)
 }

@@ -1,5 +1,6 @@
 //! Describes a restore: its risks, the data that stays, and the next commands.
 
+use repl_cluster::admin::{Code, Problem};
 use std::path::PathBuf;
 
 use super::{is_supervised, settings};
@@ -46,9 +47,9 @@ pub(super) fn risks(start: &Progress, backup: &Backup) -> Vec<String> {
 }
 
 /// Returns the warnings, with those about data that stays, or cannot come back.
-pub(super) fn warnings(facts: &Facts, start: &Progress, backup: &Backup) -> Vec<String> {
+pub(super) fn warnings(facts: &Facts, start: &Progress, backup: &Backup) -> Vec<Problem> {
     let mut warnings = backup.warnings.clone();
-    let mut warn = |text: &str| warnings.push(text.to_owned());
+    let mut warn = |text: &str| warnings.push(Problem::warning(Code::Restore, text));
     for kept in facts
         .volumes
         .iter()

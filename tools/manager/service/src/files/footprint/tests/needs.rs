@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use repl_cluster::admin::Finding;
+use repl_cluster::admin::Problem;
 use repl_testing::assert_contains;
 
 use super::*;
@@ -56,7 +56,7 @@ impl World {
         }
     }
 
-    fn shown(&self, findings: &[Finding]) -> String {
+    fn shown(&self, findings: &[Problem]) -> String {
         let text = String::from_iter(findings.iter().map(|finding| format!("{finding:?}")));
         text.replace(self.dir.path().to_str().unwrap(), "~")
     }

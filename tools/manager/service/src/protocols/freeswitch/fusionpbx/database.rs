@@ -6,7 +6,7 @@ use std::time::Duration;
 use repl_base::system::step;
 use repl_base::text::line;
 use repl_cluster::admin::Code;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::manager::config::service::{ServiceConfig, VirtualAddress};
 use repl_cluster::manager::host::account;
 

@@ -1,5 +1,5 @@
 use repl_cluster::admin::verdict::Unused;
-use repl_cluster::admin::{Advice, Connection, Diagnosis, Finding, Severity};
+use repl_cluster::admin::{Advice, Connection, Diagnosis, Problem};
 use repl_testing::assert_contains;
 
 use super::super::tests::config;
@@ -72,27 +72,61 @@ pbx is ok: pbx-a serves; the disk survives the loss of any one node; failover ne
 }
 
 #[test]
-fn the_first_line_names_the_first_fault_that_has_a_step() {
+fn the_effect_comes_first_and_then_the_first_fault_that_has_a_step() {
     let text = screen(|reports| {
-        let fault = |text| Finding::new(Code::BackupFailed, Severity::Degraded, text, "");
+        let fault = |text| Problem::warning(Code::BackupFailed, text);
         let step = Advice::run("pbx-a", "repeat it", "replctl backup");
-        reports[0].findings = vec![
-            fault("an effect"),
-            fault("it has failed").with_advice([step]),
-        ];
+        reports[0].findings = vec![fault("an effect"), fault("it has failed").with([step])];
     });
     let lines = Vec::from_iter(text.lines());
-    assert_eq!(lines[0], "pbx is degraded: it has failed [backup-failed]");
-    assert!(lines[3].starts_with("pbx-a serves"), "{text}");
-    assert_eq!(
-        [lines[1], lines[2], lines[4], lines[5]],
-        [
-            "  on pbx-a: repeat it",
-            "    replctl backup",
-            "",
-            "an effect [backup-failed]"
-        ]
+    assert!(
+        lines[0].starts_with("pbx is degraded: pbx-a serves"),
+        "{text}"
     );
+    let fault = [
+        "it has failed [backup-failed]",
+        "  on pbx-a: repeat it",
+        "    replctl backup",
+    ];
+    assert_eq!(lines[1..4], fault);
+    assert!(!text.contains("an effect") && text.contains(MORE), "{text}");
+}
+
+#[test]
+fn any_number_of_long_causes_fits_the_screen() {
+    let text = screen(|reports| {
+        for (report, codes) in reports.iter_mut().zip(Code::ALL[23..].chunks(12)) {
+            let fault = |code: &Code| {
+                Problem::warning(*code, code.name().repeat(40)).fix("act ".repeat(100))
+            };
+            report.findings = codes.iter().map(fault).collect();
+        }
+    });
+    let height: usize = text
+        .lines()
+        .map(|line| line.len().div_ceil(COLUMNS).max(1))
+        .sum();
+    assert!(height <= LINES_MAX, "{text}");
+    assert_contains(&text, &["on pbx-a: act", MORE]);
+}
+
+#[test]
+fn a_step_that_loses_data_appears_only_if_no_harmless_one_can_work() {
+    for (code, has_harmless, is_shown) in [
+        (Code::BackupDamaged, true, false),
+        (Code::BackupDamaged, false, true),
+        (Code::StaleConfig, true, true),
+    ] {
+        let look = has_harmless.then(|| Advice::manual("pbx-a", "look"));
+        let wipe = Advice::run("pbx-a", "give up", "wipe").losing("all");
+        let fault = Problem::warning(code, "bad").with(look).with([wipe]);
+        let text = screen(|reports| reports[0].findings = vec![fault]);
+        assert_eq!(
+            [text.contains("wipe"), text.contains(LAST_RESORT)],
+            [is_shown, !is_shown],
+            "{text}"
+        );
+    }
 }
 
 #[test]
