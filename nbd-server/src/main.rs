@@ -18,6 +18,7 @@ use data_path::reactor::{self, Ground, flusher, launch, priority};
 use nbd_server::control;
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use nix::sys::signal::{SigSet, Signal};
+use repl_cluster::admin::next_steps;
 use repl_cluster::config::{Config, Node, NodeRole};
 use repl_cluster::host;
 use repl_cluster::host::lock::{self, DataDirLock};
@@ -262,6 +263,7 @@ fn run_node(
         places,
         memory_bytes: config.policy.memory_bytes,
         requests_max: reactor::REQUESTS_MAX,
+        word: next_steps::wording(config.failover.is_some()),
         disk_timeout_ms: config.policy.disk_timeout_ms,
         control: data_end,
         recorder: Recorder::from_environment().map_err(Failure::failed)?,
@@ -359,7 +361,8 @@ fn open_core(
             _ => String::new(),
         };
         format!(
-            "{advice}{error} (metadata {}, journal {})",
+            "{advice}{} (metadata {}, journal {})",
+            next_steps::start_error(error),
             paths[0].display(),
             paths[1].display()
         )
@@ -379,16 +382,14 @@ fn open_core(
     }
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).map_err(|error| format!("cannot get random numbers: {error}"))?;
-    let supervised = replicator::event::Event::Supervised(config.failover.is_some());
     let setting = replicator::event::Event::ContinueAlone(config.continues_alone);
-    let events = vec![supervised, setting];
     Ok(launch::open_replica(
         replica_config,
         recovered,
         pool,
         now,
         seed,
-        events,
+        vec![setting],
     ))
 }
 

@@ -18,6 +18,7 @@ use crate::config::ReplicaConfig;
 use crate::io::*;
 use crate::memory::{Memory, Purpose};
 use crate::meta::config::Name;
+use crate::next_step::Message;
 use crate::types::*;
 
 #[derive(Debug)]
@@ -35,8 +36,6 @@ pub(crate) struct Env<M: Memory> {
     gone: Vec<NodeId>,
     /// Set while a store is foreign. Any operation that would change a store then panics.
     leaves_stores_alone: bool,
-    /// Whether a program promotes the nodes, so that a manual demotion would start a race.
-    advises_moves: bool,
 }
 
 impl<M: Memory> Env<M> {
@@ -59,7 +58,6 @@ impl<M: Memory> Env<M> {
             disk_time: DiskTime::default(),
             gone: Vec::new(),
             leaves_stores_alone: false,
-            advises_moves: false,
         }
     }
 
@@ -100,27 +98,6 @@ impl<M: Memory> Env<M> {
             "nobody".into()
         } else {
             names.join(", ")
-        }
-    }
-
-    pub(crate) fn set_advises_moves(&mut self, advises: bool) {
-        self.advises_moves = advises;
-    }
-
-    /// The advice in a refusal because this node is Primary.
-    pub(crate) fn advice_to_step_down(&self) -> &'static str {
-        match self.advises_moves {
-            true => "move the service to another node first with replctl move NODE",
-            false => DEMOTE_ADVICE,
-        }
-    }
-
-    /// The advice in a refusal because another node is Primary.
-    pub(crate) fn advice_to_take_over(&self) -> String {
-        let me = self.name(self.me());
-        match self.advises_moves {
-            true => format!("to move the service here, run replctl move {me}"),
-            false => DEMOTE_ADVICE.to_owned(),
         }
     }
 
@@ -231,19 +208,19 @@ impl<M: Memory> Env<M> {
         &self.disk_time
     }
 
-    pub(crate) fn info(&mut self, text: String) {
-        self.log(LogLevel::Info, text);
+    pub(crate) fn info(&mut self, text: impl Into<Message>) {
+        self.log(LogLevel::Info, text.into());
     }
 
-    pub(crate) fn warn(&mut self, text: String) {
-        self.log(LogLevel::Warn, text);
+    pub(crate) fn warn(&mut self, text: impl Into<Message>) {
+        self.log(LogLevel::Warn, text.into());
     }
 
-    pub(crate) fn error(&mut self, text: String) {
-        self.log(LogLevel::Error, text);
+    pub(crate) fn error(&mut self, text: impl Into<Message>) {
+        self.log(LogLevel::Error, text.into());
     }
 
-    fn log(&mut self, level: LogLevel, text: String) {
-        self.put(Output::Log(LogLine { level, text }));
+    fn log(&mut self, level: LogLevel, message: Message) {
+        self.put(Output::Log(LogLine { level, message }));
     }
 }

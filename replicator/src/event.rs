@@ -86,9 +86,6 @@ pub enum Event<'a, B> {
         /// The command to run.
         command: AdminCommand,
     },
-    /// Whether a program promotes the nodes, so that refusals must advise `replctl move` in place of
-    /// a demotion.
-    Supervised(bool),
     /// Whether a service on this host may reach other hosts for as long as the lease lasts. No
     /// demotion then releases the lease (L3). The driver passes `true` before that service attaches,
     /// and again after each start.

@@ -10,6 +10,7 @@ use arrayvec::ArrayVec;
 use crate::meta::bookmark::Bookmark;
 use crate::meta::config::Name;
 use crate::meta::volumes::Volumes;
+use crate::next_step::Message;
 use crate::types::*;
 use crate::undo::driver::UndoOp;
 use crate::wire::frame::Frame;
@@ -306,21 +307,21 @@ pub enum AdminCommand {
 /// The result of an operator's command.
 pub type AdminResult = Result<(), AdminError>;
 
-/// Why an operator's command was refused. The numbers are the exit codes of `replctl`.
+/// Why an operator's command was refused. The numbers are the tools' exit codes.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AdminError {
     /// 1: the command failed for the given reason.
-    #[error("{0}")]
-    Failed(String),
+    #[error("{}", .0.text)]
+    Failed(Message),
     /// 10: a majority of the voters is unreachable, or did not promise.
-    #[error("{0}")]
-    NoQuorum(String),
+    #[error("{}", .0.text)]
+    NoQuorum(Message),
     /// 11: another node is Primary.
-    #[error("{0}")]
-    OtherPrimary(String),
+    #[error("{}", .0.text)]
+    OtherPrimary(Message),
     /// 17: no access to up-to-date data.
-    #[error("{0}")]
-    NoData(String),
+    #[error("{}", .0.text)]
+    NoData(Message),
 }
 
 /// A disk operation for the driver to perform. Offsets are in bytes from the start of the file or
@@ -492,13 +493,6 @@ pub enum ClientError {
     Io,
 }
 
-/// The advice in every refusal that needs another Primary, unless a program promotes the nodes.
-pub const DEMOTE_ADVICE: &str = "demote it first";
-
-/// Why nodes stay apart after a forced promotion.
-pub const ANOTHER_HISTORY: &str = "it has another history after a forced promotion: replctl \
-     invalidate discards the data of one side; see recovery.md, Rejoin after a forced promotion";
-
 /// Why the core closes a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum DropReason {
@@ -632,6 +626,6 @@ pub enum LogLevel {
 pub struct LogLine {
     /// The severity.
     pub level: LogLevel,
-    /// The message.
-    pub text: String,
+    /// The content.
+    pub message: Message,
 }

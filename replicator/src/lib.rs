@@ -28,7 +28,7 @@
 //! | [`replica`] | the state machine, its contract, and the rules of the protocol |
 //! | [`io`], [`view`] | the inputs and outputs, and the status snapshot |
 //! | [`write_lease`], [`reservation`] | the types for write leases, and for the reservation of a restart |
-//! | [`status`] | the status words that operators see |
+//! | [`status`], [`next_step`] | the status words that operators see, and the codes of remedies |
 //! | [`memory`], [`types`] | buffer handles, and the basic newtypes |
 //! | [`journal`] | the batch format, the in-memory log, and the scan of the ring at startup |
 //! | [`meta`] | the superblock, the membership, and the journal's label |
@@ -44,6 +44,8 @@
 mod planted;
 #[macro_use]
 mod layout;
+#[macro_use]
+pub mod next_step;
 
 mod checksum;
 mod config;

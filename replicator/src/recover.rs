@@ -78,8 +78,7 @@ pub enum RecoverError {
     /// The metadata and the config disagree on whether this is a data node or a witness.
     #[error(
         "this node was created as a {found}, but the config makes it a {expected}: restore the \
-         config. Changing the role with `replctl create --wipe` destroys this node's copy: first \
-         make sure that the other nodes have the data"
+         config"
     )]
     Kind {
         /// The kind that the node was created as.
@@ -97,11 +96,7 @@ pub enum RecoverError {
         found: u16,
     },
     /// The staged data of a resync is damaged, and its merge into the stores has already begun.
-    #[error(
-        "the staged resync data is damaged, and was only partly applied to the stores. If the \
-         other nodes have the data (replctl status --all), `replctl create --wipe --seed` \
-         discards this node's journal and keeps its stores"
-    )]
+    #[error("the staged resync data is damaged, and was only partly applied to the stores")]
     Staged,
 }
 

@@ -13,6 +13,7 @@ use arrayvec::{ArrayString, ArrayVec};
 
 use self::votes::{LastHost, Share, Votes};
 use crate::meta::config::{Name, Standing};
+use crate::next_step::NextStep;
 use crate::status::{self, ailment::Ailment};
 pub use crate::status::{ConnectionState, DiskState, FindingKind, Health, ReplicationState, Role};
 use crate::types::*;
@@ -129,7 +130,7 @@ pub struct PeerView {
     /// The state of the connection to the peer.
     pub connection: ConnectionState,
     /// Why the connection is StandAlone. `None` if it is not, or if an operator disconnected it.
-    pub apart: Option<&'static str>,
+    pub apart: Option<(&'static str, NextStep)>,
     /// The replication activity on the connection.
     pub replication: ReplicationState,
     /// The state of the peer's disks.
@@ -223,11 +224,8 @@ pub struct View {
     pub suspended: Suspended,
     /// The overall health.
     pub health: Health,
-    /// Why the health is not ok. Empty if it is ok.
+    /// Why the health is not ok. Empty if it is ok. [`Diagnosis::steps`] has the remedy.
     pub health_reason: Sentence,
-    /// A problem that needs the operator's attention although this node is healthy, with advice.
-    /// Empty if there is none.
-    pub notice: Sentence,
     /// Whether exports serve: this node is Primary and its epoch record is committed.
     pub serving: bool,
     /// The newest record admitted here.
@@ -298,6 +296,10 @@ pub struct Diagnosis {
     pub damaged_nodes: u8,
     /// The code behind [`View::health_reason`].
     pub ailment: Option<Ailment>,
+    /// The remedy for [`View::health_reason`].
+    pub steps: ArrayVec<NextStep, NODES_MAX>,
+    /// Whether no node is Primary, although one could be promoted. This does not lower the health.
+    pub lacks_primary: bool,
     /// The peers that take no part in this node's resource, each with the reason.
     pub outsiders: ArrayVec<(NodeId, Ailment), NODES_MAX>,
     /// The volumes that the stores need and cannot get.
@@ -325,8 +327,6 @@ pub struct Acknowledged {
     /// not receive the live log.
     pub by: [Option<Seq>; NODES_MAX],
 }
-
-impl View {}
 
 /// A range of blocks that is out of date in the store, because unapplied records change it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

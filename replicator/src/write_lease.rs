@@ -50,7 +50,7 @@ impl fmt::Display for Claim {
 
 /// The text is not a [`Claim`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("a write lease has the form HISTORY.NUMBER.TAG, as replctl attach prints it")]
+#[error("a write lease has the form HISTORY.NUMBER.TAG")]
 pub struct BadClaim;
 
 impl FromStr for Claim {
@@ -135,9 +135,7 @@ pub enum TakeRefusal {
     #[error("the resource has used up its write lease numbers")]
     Exhausted,
     /// The volume is half rewound (U10).
-    #[error(
-        "the volume has an unfinished rewind: replctl status shows how to finish or abandon it"
-    )]
+    #[error("the volume has an unfinished rewind")]
     Rewinding,
 }
 

@@ -131,6 +131,7 @@ impl Node {
         let (control_end, data_end) = channel::connect().expect("an eventfd");
         let config = config(me);
         let params = Params {
+            word: repl_cluster::admin::next_steps::word,
             undo: None,
             obsolete_undo: None,
             journal: Some(path("journal")),

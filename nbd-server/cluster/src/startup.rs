@@ -21,6 +21,7 @@ pub use self::changes::{Daemon, check_changes};
 pub use self::undo::keeping_points;
 use data_path::reactor::data_path_bytes;
 
+use crate::admin::next_steps::start_error;
 use crate::config::{Config, Node, NodeRole, Volume, size};
 use crate::host::cached::CachedFile;
 use crate::host::lossy;
@@ -56,7 +57,7 @@ pub fn check_role(config: &Config, node: &Node) -> Result<(), String> {
     let replica = config.replica(me)?;
     let found = CachedFile::open(&node.meta_path()).map(|mut meta| identified(&mut meta, &replica));
     match found {
-        Ok(Err(error @ RecoverError::Kind { .. })) => Err(error.to_string()),
+        Ok(Err(error @ RecoverError::Kind { .. })) => Err(start_error(error)),
         _ => Ok(()),
     }
 }

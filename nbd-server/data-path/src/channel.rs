@@ -25,7 +25,7 @@ use tokio::sync::{mpsc, oneshot};
 pub use self::admission::{Admission, Opening};
 pub use self::client_id::{ClientId, PlainClients, ProcessId, Program, Source};
 pub use self::damage::DamageFlags;
-pub use self::error::{AdminError, ExitCode, UnknownExitCode};
+pub use self::error::{AdminError, ExitCode, UnknownExitCode, Wording};
 pub use self::messages::{
     AnswerReceiver, AnswerSender, Stream, Taking, ToControl, ToData, UndoParams,
 };

@@ -12,7 +12,8 @@ pub struct ExportIndex(pub usize);
 /// Separates a volume's name from the claim of its write lease in an export name.
 pub const CLAIM_SEPARATOR: char = '@';
 
-const REWINDING: &str =
+/// The refusal of a volume that is half rewound.
+pub const REWINDING: &str =
     "the volume has an unfinished rewind: replctl status shows how to finish or abandon it";
 
 /// An option that names an export, and whose answer depends on the client.

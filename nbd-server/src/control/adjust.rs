@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use data_path::channel::ToData;
 use repl_cluster::admin::adjusted::{self, Line, Meaning};
+use repl_cluster::admin::next_steps::wording;
 use repl_cluster::admin::{AdminError, ExitCode};
 use repl_cluster::config::{Adjustment, Config, Node, NodeRole, Volume, size};
 use repl_cluster::node::running;
@@ -247,7 +248,7 @@ impl Reload<'_> {
         if config.service != self.cx.config().service {
             self.cx
                 .data
-                .send(ToData::ServiceDeclared(config.service.is_some()));
+                .send(ToData::Wording(wording(config.service.is_some())));
         }
         if config.continues_alone != self.cx.config().continues_alone {
             self.cx

@@ -64,7 +64,7 @@ enum PeerError {
     Timeout(Duration),
     #[error("the connection was closed before the handshake; another program may use this address")]
     HungUp,
-    #[error("{0}")]
+    #[error("{}", repl_cluster::admin::next_steps::hello_error(.0))]
     Hello(#[from] HelloError),
     #[error("{0}")]
     Refused(String),

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use data_path::channel::Snapshot;
+use repl_cluster::admin::next_steps::{NO_PRIMARY, advise};
 use repl_cluster::admin::{
     Connection, HANGS_AFTER_MS, Health, IntegrityStatus, JournalStatus, Limits, MemoryStatus,
     PeerStatus, Replication, SeqStatus, Status, Suspended, VerifyStatus, VolumeStatus,
@@ -149,7 +150,7 @@ impl StatusBuilder {
                     ms / 1000
                 ),
             ),
-            Some(_) => (view.health, reason(&self.cx, view)),
+            Some(_) => (view.health, reason(&self.cx, snapshot)),
         };
         let health_reason = match facts.fencing_note.clone() {
             Some(note) if !health_reason.is_empty() => format!("{health_reason}; {note}"),
@@ -176,7 +177,7 @@ impl StatusBuilder {
             },
             health,
             health_reason,
-            notice: notice(&self.cx, facts, view),
+            notice: notice(&self.cx, facts, &snapshot.diagnosis),
             seq: SeqStatus {
                 admitted: known(view.admitted.0),
                 durable: known(view.durable.0),
@@ -268,10 +269,10 @@ impl StatusBuilder {
         };
         let reason = match connection {
             Connection::Connected => None,
-            Connection::StandAlone => Some(
-                peer.apart
-                    .map_or_else(|| link.standalone_reason.clone(), str::to_owned),
-            ),
+            Connection::StandAlone => Some(peer.apart.map_or_else(
+                || link.standalone_reason.clone(),
+                |(why, step)| advise(why, &[step]),
+            )),
             Connection::Connecting => link.reason.clone(),
         };
         let most = &mut self.behind_most.borrow_mut()[index];
@@ -317,20 +318,20 @@ impl StatusBuilder {
 }
 
 /// Returns the core's health reason. For foreign stores, the daemon's own advice is more precise.
-fn reason(cx: &Context, view: &view::View) -> String {
-    let advice = cx.data.stores_advice.get();
+fn reason(cx: &Context, snapshot: &Snapshot) -> String {
+    let (view, advice) = (&snapshot.view, cx.data.stores_advice.get());
     match advice.filter(|_| view.strange_stores) {
         Some(advice) => format!("Inconsistent, and nothing is written to its stores: {advice}"),
-        None => view.health_reason.to_string(),
+        None => advise(&view.health_reason, &snapshot.diagnosis.steps),
     }
 }
 
-/// Joins the core's notice with the warnings about certificates and peer connections.
-fn notice(cx: &Context, facts: &Facts, view: &view::View) -> String {
+/// Joins the lack of a Primary with the warnings about certificates and peer connections.
+fn notice(cx: &Context, facts: &Facts, diagnosis: &view::Diagnosis) -> String {
     let config = cx.config();
     let peers = config.peers_of(cx.me).into_iter();
     let of_links = peers.filter_map(|n| facts.links[n].notice.clone());
-    let all = Some(view.notice.to_string()).filter(|notice| !notice.is_empty());
+    let all = diagnosis.lacks_primary.then(|| NO_PRIMARY.to_owned());
     let expiry = facts
         .expiry
         .as_ref()
@@ -556,20 +557,46 @@ mod tests {
     }
 
     #[test]
-    fn the_notice_has_the_core_s_text_the_certificate_and_every_link() {
+    fn the_core_s_steps_follow_its_reasons() {
+        use replicator::next_step::NextStep::{ResumeIo, SeeAllNodes};
+        let bench = Bench::new(3);
+        bench.publish(|snapshot| {
+            snapshot.view.health_reason = "writes are held".into();
+            snapshot.diagnosis.steps.push(ResumeIo);
+            snapshot.view.peers.push(view::PeerView {
+                connection: Connection::StandAlone,
+                apart: Some(("apart", SeeAllNodes)),
+                ..crate::control::testing::peer(1, view::Role::Secondary)
+            });
+        });
+        let status = StatusBuilder::new(&bench.cx).build(&bench.cx.snapshot(), &no_facts());
+        assert_eq!(
+            status.health_reason,
+            "writes are held: run replctl resume-io to release them"
+        );
+        assert_eq!(
+            status.peers[0].connection_reason.as_deref(),
+            Some("apart; run replctl status --all for the next step")
+        );
+    }
+
+    #[test]
+    fn the_notice_has_the_sentence_that_0_7_0_reads_the_certificate_and_every_link() {
         let (bench, mut facts) = (Bench::new(3), no_facts());
         facts.expiry = Some(Expiry {
             file: "a.pem".into(),
             at: UNIX_EPOCH,
         });
         (facts.links[1].notice, facts.links[2].notice) = (Some("b".into()), Some("c".into()));
-        let view = view::View {
-            notice: "core".into(),
-            ..view::View::default()
+        let diagnosis = view::Diagnosis {
+            lacks_primary: true,
+            ..Default::default()
         };
-        let text = notice(&bench.cx, &facts, &view);
+        let text = notice(&bench.cx, &facts, &diagnosis);
+        let start = "nobody serves: no node is Primary; run replctl promote on the node that is to \
+                     serve; the certificate";
         assert!(
-            text.starts_with("core; the certificate") && text.ends_with("; b; c"),
+            text.starts_with(start) && text.ends_with("; b; c"),
             "{text}"
         );
     }

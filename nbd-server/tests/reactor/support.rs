@@ -215,6 +215,7 @@ impl Node {
     ) -> Self {
         let (control_end, data_end) = channel::connect().expect("an eventfd");
         let params = Params {
+            word: repl_cluster::admin::next_steps::word,
             undo: None,
             obsolete_undo: None,
             journal: Some(dir.path().join("journal")),

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use repl_cluster::admin::roster::ProcessTag;
 use repl_cluster::admin::votes::{DECISION_TIMEOUT, Votes};
+use repl_cluster::admin::{AdminError, next_steps::word};
 use repl_cluster::host::clock::now as boottime;
 use repl_cluster::witness::enrolment::Enrolment;
 use repl_cluster::witness::trust::Trust;
@@ -288,7 +289,7 @@ impl Cluster {
         let (id, command) = (RESTORE_VOTE, AdminCommand::RestoreVote);
         self.turn([Event::Admin { id, command }]);
         match tokio::time::timeout(DECISION_TIMEOUT, answer).await {
-            Ok(Ok(result)) => result.map_err(|error| error.to_string()),
+            Ok(Ok(result)) => result.map_err(|error| AdminError::refusal(&error, word).message),
             _ => Err("the witness could not store that in time: check its disk".to_owned()),
         }
     }
@@ -354,9 +355,9 @@ impl Cluster {
                 self.links.borrow_mut().retain(|link| link.conn != conn);
             }
             Output::Log(line) => match line.level {
-                LogLevel::Info => tracing::info!("{id}: {}", line.text),
-                LogLevel::Warn => tracing::warn!("{id}: {}", line.text),
-                LogLevel::Error => tracing::error!("{id}: {}", line.text),
+                LogLevel::Info => tracing::info!("{id}: {}", word(&line.message)),
+                LogLevel::Warn => tracing::warn!("{id}: {}", word(&line.message)),
+                LogLevel::Error => tracing::error!("{id}: {}", word(&line.message)),
             },
             Output::AdminReply {
                 id: RESTORE_VOTE,

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use repl_cluster::admin::hello::{Purpose, Query};
+use repl_cluster::admin::next_steps::hello_error;
 use repl_cluster::admin::roster::{Greeting, ProcessTag, Roster};
 use repl_cluster::host::waiting::{Ticket, WaitingRoom};
 use repl_cluster::tls::identity::Identity;
@@ -226,7 +227,7 @@ impl Caller {
             return Ok(());
         }
         let numbers = answer.nodes.translate(&hello.nodes);
-        let numbers = numbers.ok_or_else(|| HelloError::Digest.to_string())?;
+        let numbers = numbers.ok_or_else(|| hello_error(&HelloError::Digest))?;
         if send(&mut self.stream, &answer.encode()).await.is_ok() {
             cluster.seated.borrow_mut()[usize::from(peer.0)] = self.process;
             link::serve(cluster, &mut self.stream, peer, hello, numbers).await;

@@ -40,9 +40,6 @@ impl StateFile {
         let mut file = open().map_err(|error| format!("cannot open {shown}: {error}"))?;
         let recovered = recover_witness(&mut file, config).map_err(|error| {
             let name = config.nodes[usize::from(config.me.0)];
-            let cause = error.to_string();
-            // The rest of the core's message is advice for a node with `repld`.
-            let cause = cause.split(". ").next().unwrap_or_default();
             let advice = match error {
                 RecoverError::TooOld { .. } | RecoverError::Meta(MetaError::Version(_)) => {
                     "keep this file".to_owned()
@@ -55,7 +52,7 @@ impl StateFile {
                      Primary"
                 ),
             };
-            format!("{shown} cannot be used ({cause}): {advice}")
+            format!("{shown} cannot be used ({error}): {advice}")
         })?;
         Ok((file, recovered))
     }

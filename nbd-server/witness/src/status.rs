@@ -1,8 +1,9 @@
 //! Builds the status of one cluster's witness, in the form that `repld` has.
 
+use repl_cluster::admin::next_steps::{NO_PRIMARY, advise};
 use repl_cluster::admin::{Connection, Diagnosis, Limits, PeerStatus, SeqStatus, Status, faults};
 use repl_cluster::host::clock::now as boottime;
-use replicator::view::PeerView;
+use replicator::view::{self, PeerView};
 
 use super::cluster::{Cluster, READERS_MAX};
 use super::registry::Registry;
@@ -10,9 +11,10 @@ use super::seat;
 
 /// Returns the status with the codes for the verdict, or `None` if the cluster is closed.
 pub(super) fn report(registry: &Registry, cluster: &Cluster) -> Option<Status> {
-    let mut diagnosis = Diagnosis::new(&cluster.diagnosis()?, |node| cluster.name_of(node));
+    let codes = cluster.diagnosis()?;
+    let mut diagnosis = Diagnosis::new(&codes, |node| cluster.name_of(node));
     diagnosis.witness_cluster = Some(cluster.id.clone());
-    let status = status(cluster)?;
+    let status = status(cluster, &codes)?;
     let disk = registry.disk_fault();
     let disk = disk.map(|fault| faults::witness_disk(&status.node, &fault));
     let copy = seat::finding(cluster);
@@ -24,7 +26,7 @@ pub(super) fn report(registry: &Registry, cluster: &Cluster) -> Option<Status> {
 }
 
 /// Returns `None` if the cluster is closed.
-fn status(cluster: &Cluster) -> Option<Status> {
+fn status(cluster: &Cluster, codes: &view::Diagnosis) -> Option<Status> {
     let (view, enrolment) = (cluster.view()?, cluster.enrolment.borrow());
     let peers = view
         .peers
@@ -43,8 +45,8 @@ fn status(cluster: &Cluster) -> Option<Status> {
         quorum: Some(view.quorum),
         suspended: view.suspended.into(),
         health: view.health,
-        health_reason: view.health_reason.to_string(),
-        notice: view.notice.to_string(),
+        health_reason: advise(&view.health_reason, &codes.steps),
+        notice: if codes.lacks_primary { NO_PRIMARY } else { "" }.to_owned(),
         seq: SeqStatus {
             admitted: Some(view.admitted.0),
             durable: Some(view.durable.0),
@@ -91,7 +93,7 @@ fn peer_status(cluster: &Cluster, peer: &PeerView) -> Option<PeerStatus> {
         sync_left_bytes: None,
         sync_bytes_per_second: None,
         sync_seconds_left: None,
-        connection_reason: peer.apart.map(str::to_owned),
+        connection_reason: peer.apart.map(|(why, step)| advise(why, &[step])),
         encrypted: (peer.connection == Connection::Connected).then_some(true),
     })
 }

@@ -184,7 +184,7 @@ impl<M: Memory> Disk<M> {
             self.undo.active = rings.map(Active::new);
         } else {
             let text = "undo starts afresh, because the stores may have changed without it";
-            env.warn(text.into());
+            env.warn(text);
         }
     }
 
@@ -229,9 +229,9 @@ impl<M: Memory> Disk<M> {
     }
 
     fn give_up_undo(&mut self, env: &mut Env<M>, fault: UndoFault) {
-        env.error(format!(
-            "giving up the undo file: {fault}. This node continues without undo: repair the cause, \
-             then run replctl adjust"
+        env.error(message!(
+            [Adjust],
+            "giving up the undo file: {fault}. This node continues without undo: repair the cause"
         ));
         self.withdraw_points(env, "the undo file has failed");
         (self.undo.file, self.undo.fault) = (None, Some(fault));

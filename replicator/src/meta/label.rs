@@ -30,17 +30,13 @@ pub enum LabelError {
     /// The block is not a label.
     #[error(
         "the journal has no valid label: it is damaged, or is not a journal. Restore this node's \
-         journal device. If the journal is lost and the other nodes have the data (replctl status \
-         --all), `replctl create --wipe --seed` overwrites that file or device and keeps the \
-         stores"
+         journal device"
     )]
     NoLabel,
     /// The label belongs to another node, or to an earlier incarnation.
     #[error(
         "the journal belongs to another node, or to an earlier incarnation of this node. Restore \
-         this node's journal device. If it is lost and the other nodes have the data (replctl \
-         status --all), set an unused device as the journal and run `replctl create --wipe \
-         --seed`, which keeps the stores"
+         this node's journal device"
     )]
     Foreign,
     /// The label has another format version.
@@ -50,11 +46,7 @@ pub enum LabelError {
     )]
     Version(u16),
     /// The label and the metadata give different journal sizes.
-    #[error(
-        "the journal's label and the metadata give different sizes. If the other nodes have the \
-         data (replctl status --all), `replctl create --wipe --seed` discards this journal and \
-         keeps the stores"
-    )]
+    #[error("the journal's label and the metadata give different sizes")]
     Size,
 }
 

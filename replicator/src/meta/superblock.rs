@@ -196,14 +196,10 @@ pub struct Superblock {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum MetaError {
     /// All copies are zeroes.
-    #[error("this node is not created: run `replctl create`")]
+    #[error("this node is not created")]
     Blank,
     /// No version has two intact copies.
-    #[error(
-        "the metadata is damaged: {intact} of {COPIES} copies are intact and no two agree. \
-         If the other nodes have the data (replctl status --all), `replctl create --wipe --seed` discards \
-         this node's journal and keeps its stores"
-    )]
+    #[error("the metadata is damaged: {intact} of {COPIES} copies are intact and no two agree")]
     Damaged {
         /// The number of intact copies.
         intact: usize,
@@ -225,8 +221,7 @@ fn advice(found: u16) -> &'static str {
     if found > META_VERSION {
         "a newer version created this node; install that version"
     } else {
-        "an older version created this node, and `replctl create --wipe` destroys this node's \
-         copy; unless the other nodes have the data, first back up the volumes with that version"
+        "an older version created this node"
     }
 }
 

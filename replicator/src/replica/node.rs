@@ -182,7 +182,6 @@ impl<M: Memory> Replica<M> {
             self.routine.end();
         }
         match event {
-            Event::Supervised(promotes) => self.env.set_advises_moves(promotes),
             Event::ContinueAlone(is_wanted) => {
                 self.exemption
                     .configure(&mut self.env, &self.disk, &mut self.peers, is_wanted);

@@ -2,11 +2,12 @@
 
 mod health;
 
-pub(crate) use self::health::HealthFacts;
+pub(crate) use self::health::{HealthFacts, Verdict};
 use crate::disk::Disk;
 use crate::env::Env;
 use crate::memory::Memory;
 use crate::meta::config::{ConfigAt, majority};
+use crate::next_step::NextStep;
 use crate::replica::common::condition::{Condition, Conditions};
 use crate::replica::common::configs::{Configs, membership};
 use crate::replica::common::local::{is_fenced, reported_record};
@@ -17,10 +18,6 @@ use crate::types::*;
 use crate::view::votes::Share;
 use crate::view::*;
 use crate::wire::frame::{Disks, Report};
-
-/// Replaces [`Exclusion::reason`] for a witness, which has no data to discard.
-const WITNESS_APART: &str =
-    "it votes for other data: replctl status --all has the commands that set it up again";
 
 /// The facts from which the status is derived.
 pub(crate) struct Status<'a, M: Memory> {
@@ -168,7 +165,7 @@ impl<M: Memory> Status<'_, M> {
                 peer.exclusion(),
                 Some(Exclusion::Resource | Exclusion::History)
             ) {
-                view.apart = Some(WITNESS_APART);
+                view.apart = Some(("it votes for other data", NextStep::ResetWitness));
             }
             if matches!(peer.feed(), Feed::Witness(_))
                 && peer.acked() >= config_at.unwrap_or_default()

@@ -243,7 +243,7 @@ impl Bench {
         for output in queued {
             match output {
                 Output::Disk { .. } => rig.env.put(output),
-                Output::Log(line) => rig.logged.push(line.text),
+                Output::Log(line) => rig.logged.push(line.message.text),
                 other => rig.outputs.push(other),
             }
         }

@@ -169,7 +169,7 @@ pub enum HelloError {
     /// The peer's config is incompatible.
     #[error(
         "the peer's config has different nodes, roles or addresses; use the same file on all \
-         nodes, and run replctl adjust where it changed"
+         nodes"
     )]
     Digest,
     /// The peer refused the connection.

@@ -28,7 +28,7 @@ fn two_and_a_witness() -> Options {
 }
 
 fn is_fenced(result: &AdminResult) -> bool {
-    matches!(result, Err(AdminError::NoQuorum(why)) if why.contains("is fenced"))
+    matches!(result, Err(AdminError::NoQuorum(why)) if why.text.contains("is fenced"))
 }
 
 #[test]
@@ -332,7 +332,7 @@ fn a_delayed_unfence_does_not_lift_a_newer_fence() {
     c.heal();
     let answer = c.answer(late, 20 * SECOND);
     assert!(
-        matches!(&answer, Some(Err(AdminError::Failed(why))) if why.contains("overrode this one")),
+        matches!(&answer, Some(Err(AdminError::Failed(why))) if why.text.contains("overrode this one")),
         "{answer:?}"
     );
     c.run_for(SECOND);

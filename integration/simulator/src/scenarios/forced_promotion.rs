@@ -71,7 +71,7 @@ fn nodes_of_the_old_history_are_not_advised_to_promote() {
     }
     for _ in 0..40 {
         c.run_for(100 * MS);
-        assert!([B, C].iter().all(|n| c.nodes[*n].view.notice.is_empty()));
+        assert!([B, C].iter().all(|n| !diagnosis_of(&c, *n).lacks_primary));
     }
     c.conclude();
 }
@@ -87,7 +87,7 @@ fn a_node_of_the_old_history_can_join_only_after_invalidation() {
     let refused = c.command(A, AdminCommand::Replace { peer, deadline });
     c.run_for(2 * SECOND);
     assert!(
-        matches!(&refused, Err(AdminError::Failed(why)) if why.contains("another history")),
+        matches!(&refused, Err(AdminError::Failed(why)) if why.text.contains("another history")),
         "{refused:?}"
     );
     assert!(!c.is_connected(A, B), "it has its data still");
@@ -388,7 +388,7 @@ fn nodes_of_the_old_history_are_outdated_and_cannot_fence_the_forced_node() {
         let (deadline, peer) = (c.deadline(node, 5 * SECOND), node_id(A));
         let fence = c.command(node, AdminCommand::Fence { peer, deadline });
         assert!(
-            matches!(&fence, Err(AdminError::Failed(why)) if why.contains("another history")),
+            matches!(&fence, Err(AdminError::Failed(why)) if why.text.contains("another history")),
             "{fence:?}"
         );
         // The state is not durable, so the node must detect the fork again after each restart.

@@ -1,7 +1,9 @@
 //! Constants and helpers that all scenarios share.
 
 use replicator::io::{AdminCommand, AdminError, AdminResult, DiskError};
+use replicator::next_step::NextStep;
 use replicator::types::Epoch;
+use replicator::view::Diagnosis;
 use replicator::view::{ConnectionState, DiskState, PeerView};
 use replicator::wire::frame::{Frame, VerifyFrame};
 
@@ -85,6 +87,20 @@ pub(super) fn has_logged(c: &Cluster, node: usize, what: &str) -> bool {
     c.lines.iter().any(|(n, l)| *n == node && l.contains(what))
 }
 
+/// Returns true if a command failed, and `step` is its whole remedy.
+pub(super) fn advises(result: &AdminResult, step: NextStep) -> bool {
+    matches!(result, Err(AdminError::Failed(why)) if why.steps == [step])
+}
+
+/// Returns the codes for the health of a running node.
+pub(super) fn diagnosis_of(c: &Cluster, node: usize) -> Diagnosis {
+    c.nodes[node]
+        .replica
+        .as_ref()
+        .expect("the node runs")
+        .diagnosis()
+}
+
 pub(super) fn is_no_quorum(result: &AdminResult) -> bool {
     matches!(result, Err(AdminError::NoQuorum(_)))
 }
@@ -95,7 +111,7 @@ pub(super) fn is_other_primary(result: &AdminResult) -> bool {
 
 /// Returns true if a command failed with a message that contains `text`.
 pub(super) fn is_failure(result: &AdminResult, text: &str) -> bool {
-    matches!(result, Err(AdminError::Failed(why)) if why.contains(text))
+    matches!(result, Err(AdminError::Failed(why)) if why.text.contains(text))
 }
 
 /// Returns a cluster in which blocks 0 to 39 of volume 0 were written twice, and blocks 0 to 4 of

@@ -379,7 +379,7 @@ fn a_node_that_missed_the_reply_to_invalidate_keeps_its_data_and_rejoins() {
         }
         let missed = c.answer(id, SECOND);
         assert!(
-            matches!(&missed, Some(Err(AdminError::Failed(why))) if why.contains("still has its data")),
+            matches!(&missed, Some(Err(AdminError::Failed(why))) if why.text.contains("still has its data")),
             "{missed:?}"
         );
         c.heal();

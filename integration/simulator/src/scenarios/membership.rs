@@ -4,6 +4,7 @@ use replicator::view::{Membership, ReplicationState, Suspended};
 
 use super::*;
 use crate::model::disk_queue::STORE;
+use crate::model::ids::name;
 
 pub(super) const DROP_AFTER_MS: u32 = 1500;
 
@@ -206,7 +207,10 @@ fn a_drop_that_would_lose_the_quorum_is_refused() {
     c.restart(C);
     c.run_for(2 * SECOND);
     assert_eq!(c.membership(A, C), Membership::Out);
-    assert!(is_failure(&c.replace_node(A, C), "return"));
+    assert!(advises(
+        &c.replace_node(A, C),
+        NextStep::Return(name("cat"))
+    ));
     assert_eq!(c.return_node(A, C), Ok(()));
     c.conclude();
 }
@@ -217,7 +221,10 @@ fn a_wiped_node_is_replaced_and_counts() {
     c.must_write(A, 0, 3, 200);
     c.restart_wiped(C);
     assert_eq!(c.membership(A, C), Membership::Out);
-    assert!(is_failure(&c.return_node(A, C), "replctl replace"));
+    assert!(advises(
+        &c.return_node(A, C),
+        NextStep::Replace(name("cat"))
+    ));
     assert_eq!(c.replace_node(A, C), Ok(()));
     assert_eq!(c.membership(A, C), Membership::Full);
     // With B down, every majority needs C's vote and journal.
@@ -705,7 +712,7 @@ fn a_drop_cancels_a_waiting_return() {
     c.run_for(SECOND);
     assert_eq!(c.drop_node(A, C), Ok(()));
     let ended = c.answer(waits, SECOND).expect("an answer");
-    assert!(is_failure(&ended, "cancelled by replctl drop"), "{ended:?}");
+    assert!(is_failure(&ended, "cancelled by the drop"), "{ended:?}");
     c.restart(C);
     c.run_for(2 * SECOND);
     assert_eq!(c.membership(A, C), Membership::Out);

@@ -5,7 +5,8 @@
 //! node that starts must end up with all the correct data.
 
 use replicator::journal::scan::scan_applied;
-use replicator::meta::superblock::{COPIES, copy_offset};
+use replicator::meta::label::LabelError;
+use replicator::meta::superblock::{COPIES, MetaError, copy_offset};
 use replicator::recover::{RecoverError, Recovered, read_superblock, recover};
 use replicator::store::sums::{self, BlockSum, GROUP_BLOCKS, SumTable, Table};
 use replicator::types::*;
@@ -28,10 +29,16 @@ fn recover_node(c: &Cluster, node: usize) -> Result<Recovered, RecoverError> {
     Ok(found)
 }
 
+/// Checks that the error is one whose remedy is to create the node again, or another version.
 fn assert_has_advice(error: &RecoverError) {
-    let text = error.to_string().to_lowercase();
-    let advice = ["wipe", "create", "run "];
-    assert!(advice.iter().any(|a| text.contains(a)), "{text}");
+    use LabelError::{Foreign, NoLabel, Size};
+    let has_advice = matches!(
+        error,
+        RecoverError::Meta(MetaError::Blank | MetaError::Damaged { .. } | MetaError::Version(_))
+            | RecoverError::Label(NoLabel | Foreign | Size | LabelError::Version(_))
+            | RecoverError::Staged
+    );
+    assert!(has_advice, "{error}");
 }
 
 /// Returns the index of a bit in `byte`. The position within the byte varies.

@@ -68,6 +68,7 @@ mod witness_votes;
 mod write_leases;
 
 use replicator::io::{AdminCommand, AdminError, AdminResult};
+use replicator::next_step::NextStep;
 use replicator::view::{ConnectionState, DiskState};
 
 use self::helpers::*;

@@ -255,7 +255,7 @@ fn a_promotion_is_refused_if_a_reachable_peer_has_more_committed_records() {
     }
     let refused = c.promote(C, 2 * SECOND);
     assert!(
-        matches!(&refused, Err(AdminError::NoData(text)) if text.contains("only ann has the committed records")),
+        matches!(&refused, Err(AdminError::NoData(why)) if why.text.contains("only ann has the committed records")),
         "{refused:?}"
     );
     c.heal();

@@ -134,7 +134,7 @@ fn compare(options: &Options, prepare: impl Fn(&mut Cluster)) {
             let result = cluster().drop_node(A, peer);
             // An accepted drop can still wait for a hung journal.
             let is_refused =
-                matches!(&result, Err(AdminError::NoQuorum(why)) if why.contains("would be"));
+                matches!(&result, Err(AdminError::NoQuorum(why)) if why.text.contains("would be"));
             assert_eq!(
                 quorum.can_drop(id),
                 !is_refused,

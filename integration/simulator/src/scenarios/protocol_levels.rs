@@ -99,7 +99,7 @@ fn an_old_member_blocks_the_upgrade_but_keeps_replicating() {
     assert_eq!(c.promote(A, 5 * SECOND), Ok(()));
     c.until_caught_up(A);
     let refused = c.raise_level(A);
-    assert!(matches!(&refused, Err(AdminError::Failed(why)) if why.contains("older version")));
+    assert!(matches!(&refused, Err(AdminError::Failed(why)) if why.text.contains("older version")));
     c.must_write(A, 0, 0, 8);
     c.install_this_version();
     c.run_for(2 * SECOND);

@@ -3,13 +3,18 @@
 use replicator::view::{DiskState, Health, Membership};
 
 use super::*;
+use crate::model::ids::name;
 
 fn reason(c: &Cluster, node: usize) -> &str {
     &c.nodes[node].view.health_reason
 }
 
-fn notice(c: &Cluster, node: usize) -> &str {
-    &c.nodes[node].view.notice
+fn nobody(c: &Cluster, node: usize) -> bool {
+    diagnosis_of(c, node).lacks_primary
+}
+
+fn steps(c: &Cluster, node: usize) -> Vec<NextStep> {
+    diagnosis_of(c, node).steps.to_vec()
 }
 
 #[test]
@@ -43,8 +48,7 @@ fn no_healthy_peer_is_shown_as_inconsistent_after_the_first_promotion() {
 #[test]
 fn without_a_primary_all_nodes_are_healthy_and_advise_a_promotion() {
     let mut c = serving(1, Options::default());
-    assert!((0..3).all(|n| notice(&c, n).is_empty()));
-    let nobody = |c: &Cluster, n: usize| notice(c, n).contains("replctl promote");
+    assert!((0..3).all(|n| !nobody(&c, n)));
     // Check after a demotion, after a restart of all nodes, and after the loss of the Primary.
     c.must_demote(A);
     assert!(c.run_until(5 * SECOND, |c| (0..3).all(|n| nobody(c, n))));
@@ -55,7 +59,7 @@ fn without_a_primary_all_nodes_are_healthy_and_advise_a_promotion() {
     }
     assert!(c.run_until(5 * SECOND, |c| (0..3).all(|n| nobody(c, n))));
     c.must_promote(B);
-    assert!(c.run_until(SECOND, |c| (0..3).all(|n| notice(c, n).is_empty())));
+    assert!(c.run_until(SECOND, |c| (0..3).all(|n| !nobody(c, n))));
     c.crash(B, POWER);
     assert!(c.run_until(5 * SECOND, |c| nobody(c, A) && nobody(c, C)));
     c.restart(B);
@@ -78,11 +82,11 @@ fn no_promotion_is_advised_while_a_peer_reaches_the_primary() {
             c.must_write(A, 0, 3, 2);
             let outdated = |c: &Cluster| c.nodes[B].view.disk_state == DiskState::Outdated;
             assert!(c.run_until(5 * SECOND, outdated));
-            assert!(c.run_until(5 * SECOND, |c| notice(c, B).is_empty()));
+            assert!(c.run_until(5 * SECOND, |c| !nobody(c, B)));
         }
         for _ in 0..50 {
             c.run_for(100 * MS);
-            assert_eq!(notice(&c, B), "", "seed {seed}");
+            assert!(!nobody(&c, B), "seed {seed}");
         }
         c.heal();
         c.conclude();
@@ -93,28 +97,25 @@ fn no_promotion_is_advised_while_a_peer_reaches_the_primary() {
 fn a_wiped_node_advises_replace() {
     let mut c = Cluster::new(3, Options::default());
     c.run_for(SECOND);
-    assert!(
-        reason(&c, B).contains("replctl promote"),
-        "{}",
-        reason(&c, B)
-    );
+    assert_eq!(steps(&c, B), [NextStep::PromoteAny]);
     c.must_promote(A);
     c.until_caught_up(A);
     c.crash(B, POWER);
     c.wipe(B);
     c.restart(B);
-    let told = "replctl replace bob` on ann";
+    let replace = NextStep::Replace(name("bob"));
+    let told = [replace, NextStep::On(Some(name("ann")))];
     assert!(
-        c.run_until(5 * SECOND, |c| reason(c, B).contains(told)),
+        c.run_until(5 * SECOND, |c| steps(c, B) == told),
         "{}",
         reason(&c, B)
     );
     assert!(!reason(&c, B).contains("first promotion"));
-    let named = c.run_until(SECOND, |c| reason(c, A).contains("replctl replace bob"));
+    let named = c.run_until(SECOND, |c| steps(c, A) == [replace]);
     assert!(named, "{}", reason(&c, A));
     // The wiped node gives the advice even when there is no Primary.
     c.must_demote(A);
-    assert!(c.run_until(5 * SECOND, |c| reason(c, B).contains("on the Primary")));
+    assert!(c.run_until(5 * SECOND, |c| steps(c, B) == [replace, NextStep::On(None)]));
     c.must_promote(A);
     assert_eq!(c.replace_node(A, B), Ok(()));
     assert!(c.run_until(5 * SECOND, |c| reason(c, B).is_empty()
@@ -135,7 +136,7 @@ fn disks_of_a_replaced_incarnation_lead_to_the_advice_to_invalidate() {
     c.crash(C, POWER);
     c.roll_back(C, former);
     c.restart(C);
-    let told = |c: &Cluster| reason(c, A).contains("`replctl invalidate` on cat");
+    let told = |c: &Cluster| steps(c, A) == [NextStep::Invalidate(name("cat"))];
     assert!(c.run_until(10 * SECOND, told), "{}", reason(&c, A));
 }
 
@@ -164,10 +165,6 @@ fn the_health_reason_names_the_missing_nodes() {
     assert!(c.run_until(10 * SECOND, |c| c.nodes[A].view.health == Health::Ok));
     assert_eq!(c.drop_node(A, C), Ok(()));
     c.until_membership(A, C, Membership::Out);
-    assert!(
-        reason(&c, A).contains("replctl return cat"),
-        "{}",
-        reason(&c, A)
-    );
+    assert_eq!(steps(&c, A), [NextStep::Return(name("cat"))]);
     c.conclude();
 }

@@ -387,7 +387,9 @@ fn a_witness_and_a_blank_node_refuse_to_verify() {
         ..Options::default()
     };
     let mut c = serving(80, options);
-    assert!(matches!(c.command(2, VERIFY), Err(AdminError::Failed(t)) if t.contains("witness")));
+    assert!(
+        matches!(c.command(2, VERIFY), Err(AdminError::Failed(t)) if t.text.contains("witness"))
+    );
     assert!(run_verification(&mut c, A, VERIFY).is_clean());
     let mut fresh = Cluster::new(81, Options::default());
     fresh.run_for(SECOND);

@@ -168,7 +168,7 @@ fn an_uncommitted_resize_is_cut_or_committed_with_the_log() {
         }
         let late = c.resize_and_wait(A, AFTER);
         assert!(
-            matches!(&late, Err(AdminError::NoQuorum(text)) if text.contains("it may complete")),
+            matches!(&late, Err(AdminError::NoQuorum(why)) if why.text.contains("it may complete")),
             "{late:?}"
         );
         assert_eq!(c.blocks_at(A, 0), BEFORE);
@@ -495,7 +495,7 @@ fn a_resize_is_refused_during_a_hold() {
     let held = c.command(A, AdminCommand::SuspendIo { deadline });
     assert_eq!(held, Ok(()));
     let refused = c.resize_and_wait(A, AFTER);
-    assert!(is_failure(&refused, "resume-io first"), "{refused:?}");
+    assert!(advises(&refused, NextStep::ResumeIo), "{refused:?}");
     assert_eq!(c.command(A, AdminCommand::ResumeIo), Ok(()));
     assert_eq!(c.resize_and_wait(A, AFTER), Ok(()));
     c.conclude();
@@ -550,7 +550,7 @@ fn the_first_promotion_is_refused_if_volumes_differ() {
     c.run_for(SECOND);
     let refused = c.promote(A, 2 * SECOND);
     assert!(
-        matches!(&refused, Err(AdminError::NoData(text)) if text.contains("bob was created with other volumes")),
+        matches!(&refused, Err(AdminError::NoData(why)) if why.text.contains("bob was created with other volumes")),
         "{refused:?}"
     );
 }

@@ -72,7 +72,7 @@ fn a_witness_is_never_primary() {
     let Err(AdminError::Failed(why)) = refused else {
         panic!("{refused:?}");
     };
-    assert!(why.contains("is a witness"), "{why}");
+    assert!(why.text.contains("is a witness"), "{why:?}");
     assert_eq!(c.command(3, AdminCommand::Demote), Ok(()));
     assert_eq!(c.command(3, AdminCommand::Drain), Ok(()));
     c.conclude();
@@ -245,8 +245,9 @@ fn a_term_recorded_only_on_witnesses_blocks_a_rolled_back_node() {
         panic!("{refused:?}");
     };
     assert!(
-        why.contains("the record of the latest membership change"),
-        "{why}"
+        why.text
+            .contains("the record of the latest membership change"),
+        "{why:?}"
     );
 }
 

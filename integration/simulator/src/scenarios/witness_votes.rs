@@ -152,7 +152,7 @@ fn no_promotion_is_possible_while_the_witness_receives_heartbeats() {
         for refused in [force_and_wait(&mut c, B), c.promote(B, 5 * SECOND)] {
             let says_so = |why: &str| why.starts_with("ann is still Primary");
             assert!(
-                matches!(&refused, Err(AdminError::OtherPrimary(why)) if says_so(why)),
+                matches!(&refused, Err(AdminError::OtherPrimary(why)) if says_so(&why.text)),
                 "{seed}: {refused:?}"
             );
         }
@@ -198,7 +198,8 @@ fn a_copied_witness_counts_again_only_after_replace() {
         assert!(c.run_until(SECOND, |c| is_out(c) == [Membership::Out; 2]));
         c.must_write(A, 0, 5, 2);
         assert!(is_failure(&c.replace_node(A, W), "two copies"));
-        assert!(is_failure(&c.return_node(A, W), "replace"));
+        let witness = c.nodes[W].config.nodes[usize::from(c.nodes[W].config.me.0)];
+        assert!(advises(&c.return_node(A, W), NextStep::Replace(witness)));
         c.net.copies.clear();
         c.reset(W, A);
         c.reset(W, B);

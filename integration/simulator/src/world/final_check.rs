@@ -138,7 +138,7 @@ impl Cluster {
                 Err(error) => {
                     // The node is invalidating its data. It waits until the Primary replies or the
                     // connection closes.
-                    if matches!(&error, AdminError::Failed(why) if why.contains("discarding its data"))
+                    if matches!(&error, AdminError::Failed(why) if why.text.contains("discarding its data"))
                     {
                         self.run_for(SECOND);
                     }
@@ -388,8 +388,7 @@ impl Cluster {
             if self.up(node) && !self.is_forked(node) {
                 let drained = self.command(node, AdminCommand::Drain);
                 // A merge that lacks space retries only every few seconds.
-                let is_full =
-                    matches!(&drained, Err(AdminError::Failed(why)) if why.contains("no space"));
+                let is_full = matches!(&drained, Err(AdminError::Failed(why)) if why.text.contains("no space"));
                 assert!(
                     drained == Ok(()) || self.nodes[node].damage.severe || is_full,
                     "node {node}: {drained:?}"

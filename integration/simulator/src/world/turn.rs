@@ -299,8 +299,8 @@ impl Cluster {
             }
             Output::AdminReply { id, result } => self.admin_reply(node, id.0, result),
             Output::Log(line) => {
-                self.trace(|| format!("{node} {:?}: {}", line.level, line.text));
-                self.lines.push((node, line.text));
+                self.trace(|| format!("{node} {:?}: {}", line.level, line.message.text));
+                self.lines.push((node, line.message.text));
             }
         }
     }

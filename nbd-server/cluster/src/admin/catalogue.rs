@@ -11,6 +11,7 @@ pub mod backups;
 pub mod faults;
 pub mod load;
 pub mod mounts;
+pub mod next_steps;
 pub mod page;
 pub mod paths;
 pub(crate) mod points;

@@ -56,7 +56,7 @@ pub use catalogue::Code;
 pub use catalogue::paths as path_faults;
 pub use catalogue::points::{explain_undo_fault, undo_findings, undo_kept};
 pub use catalogue::rewinds;
-pub use catalogue::{backups, faults, load};
+pub use catalogue::{backups, faults, load, next_steps};
 pub use data_path::channel::{AdminError, ExitCode, UnknownExitCode};
 pub use diagnosis::Diagnosis;
 pub use event::{Event, EventKind, EventObject, changes, timestamp};

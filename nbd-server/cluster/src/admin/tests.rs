@@ -410,9 +410,10 @@ fn an_empty_value_and_one_with_a_quote_are_quoted_in_an_event() {
 #[test]
 fn each_refusal_of_the_core_has_its_exit_code() {
     use replicator::io::AdminError::{Failed, NoData, NoQuorum, OtherPrimary};
-    let refusals: [fn(String) -> replicator::io::AdminError; 4] =
-        [Failed, NoQuorum, OtherPrimary, NoData];
-    let codes = refusals.map(|refusal| u8::from(AdminError::from(refusal(String::new())).code));
+    let refusals: [fn(_) -> _; 4] = [Failed, NoQuorum, OtherPrimary, NoData];
+    let codes = refusals.map(|refusal| {
+        u8::from(AdminError::refusal(&refusal("".into()), super::next_steps::word).code)
+    });
     assert_eq!(codes, [1, 10, 11, 17]);
 }
 

@@ -1,5 +1,6 @@
 //! The error of a command.
 
+use replicator::io::AdminError as Refusal;
 use serde::{Deserialize, Serialize};
 
 /// The reason why a request was refused or failed. The data thread, the control thread and the
@@ -27,20 +28,20 @@ impl AdminError {
         }
         Self { code, message }
     }
-}
 
-/// Gives a refusal of the core its exit code.
-impl From<replicator::io::AdminError> for AdminError {
-    fn from(error: replicator::io::AdminError) -> Self {
-        use replicator::io::AdminError as Refusal;
+    /// Gives a refusal of the core its exit code and its words.
+    pub fn refusal(error: &Refusal, word: Wording) -> Self {
         match error {
-            Refusal::Failed(text) => Self::new(ExitCode::Failed, text),
-            Refusal::NoQuorum(text) => Self::new(ExitCode::NoQuorum, text),
-            Refusal::OtherPrimary(text) => Self::new(ExitCode::OtherPrimary, text),
-            Refusal::NoData(text) => Self::new(ExitCode::NotUpToDate, text),
+            Refusal::Failed(why) => Self::new(ExitCode::Failed, word(why)),
+            Refusal::NoQuorum(why) => Self::new(ExitCode::NoQuorum, word(why)),
+            Refusal::OtherPrimary(why) => Self::new(ExitCode::OtherPrimary, word(why)),
+            Refusal::NoData(why) => Self::new(ExitCode::NotUpToDate, word(why)),
         }
     }
 }
+
+/// Puts a refusal or a log line of the core into words, with the commands of its remedy.
+pub type Wording = fn(&replicator::next_step::Message) -> String;
 
 /// The exit codes of `replctl`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]

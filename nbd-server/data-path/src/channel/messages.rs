@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use super::admission::{Admission, Opening};
 use super::client_id::ClientId;
-use super::error::AdminError;
+use super::error::{AdminError, Wording};
 use crate::tls::Encryption;
 
 /// A connected stream socket, with no operation in flight on it.
@@ -156,8 +156,8 @@ pub enum ToData {
     },
     /// Releases this node's reservation, if it has one.
     EndReservation,
-    /// A reload has added or removed `[service]`, which changes the advice in refusals.
-    ServiceDeclared(bool),
+    /// Replaces the words for the core's refusals and log lines.
+    Wording(Wording),
     /// The path of the file that exists while a service is set up on this host.
     ServiceRunFile(PathBuf),
     /// A reload has changed `continue_alone`.

@@ -1,36 +1,22 @@
 //! Tracks operators' commands while the core works on them.
 
-use replicator::io::{self, AdminResult};
 use replicator::types::AdminId;
-use tokio::sync::oneshot;
 
-use crate::channel::AdminError;
-
-type Answer<E> = oneshot::Sender<Result<(), E>>;
+use crate::channel::{AdminError, AnswerSender};
 
 /// The commands that the core has not answered yet, and the answers that await delivery.
-#[derive(Debug)]
-pub struct PendingCommands<E = AdminError> {
+#[derive(Debug, Default)]
+pub struct PendingCommands {
     next: u64,
-    open: Vec<(AdminId, Answer<E>)>,
+    open: Vec<(AdminId, AnswerSender)>,
     /// Answers wait until the next snapshot is published, so that a status request that follows
     /// a command shows its effect.
-    answers: Vec<(Answer<E>, Result<(), E>)>,
+    answers: Vec<(AnswerSender, Result<(), AdminError>)>,
 }
 
-impl<E> Default for PendingCommands<E> {
-    fn default() -> Self {
-        Self {
-            next: 0,
-            open: Vec::new(),
-            answers: Vec::new(),
-        }
-    }
-}
-
-impl<E: Clone + From<io::AdminError>> PendingCommands<E> {
+impl PendingCommands {
     /// Registers a command, and returns the id under which the core will answer it.
-    pub fn open(&mut self, answer: Answer<E>) -> AdminId {
+    pub fn open(&mut self, answer: AnswerSender) -> AdminId {
         self.next += 1;
         let id = AdminId(self.next);
         self.open.push((id, answer));
@@ -38,12 +24,12 @@ impl<E: Clone + From<io::AdminError>> PendingCommands<E> {
     }
 
     /// Queues the core's answer to a command. Ignores an unknown id.
-    pub fn answered(&mut self, id: AdminId, result: AdminResult) {
+    pub fn answered(&mut self, id: AdminId, result: Result<(), AdminError>) {
         let Some(at) = self.open.iter().position(|(open, _)| *open == id) else {
             return;
         };
         let (_, answer) = self.open.swap_remove(at);
-        self.answers.push((answer, result.map_err(E::from)));
+        self.answers.push((answer, result));
     }
 
     /// Forgets a command that the core will not answer.
@@ -52,7 +38,7 @@ impl<E: Clone + From<io::AdminError>> PendingCommands<E> {
     }
 
     /// Queues the answer to a command that never reached the core.
-    pub fn answer(&mut self, answer: Answer<E>, result: Result<(), E>) {
+    pub fn answer(&mut self, answer: AnswerSender, result: Result<(), AdminError>) {
         self.answers.push((answer, result));
     }
 
@@ -71,7 +57,7 @@ impl<E: Clone + From<io::AdminError>> PendingCommands<E> {
 
     /// Delivers all queued answers, and answers every open command with `result`. Call this when
     /// the data thread ends.
-    pub fn end(&mut self, result: &Result<(), E>) {
+    pub fn end(&mut self, result: &Result<(), AdminError>) {
         self.deliver();
         for (_, answer) in self.open.drain(..) {
             let _ = answer.send(result.clone());

@@ -49,7 +49,7 @@ use super::slab::Slab;
 use super::summary::SummaryFile;
 use super::tag::Tag;
 use super::{CLIENTS_MAX, PEERS_MAX};
-use crate::channel::{AdminError, ClientId, DataEnd, ExitCode, ToControl, ToData};
+use crate::channel::{AdminError, ClientId, DataEnd, ExitCode, ToControl, ToData, Wording};
 
 /// How long a stop waits for the core to apply the committed records. Giving up loses nothing,
 /// because the records stay in the journal.
@@ -79,6 +79,7 @@ pub struct Parts {
     pub control: DataEnd,
     /// The recorder for the I/O trace.
     pub recorder: Recorder,
+    pub word: Wording,
 }
 
 /// The data thread's state.
@@ -108,6 +109,7 @@ pub struct Server {
     control: DataEnd,
     bell: Rc<OwnedFd>,
     commands: PendingCommands,
+    word: Wording,
     writers: Writers,
     /// By volume slot, the last read-only client of the latest writer, and when it disconnected.
     last_barred: [Option<(ClientId, Time)>; VOLUMES_MAX],
@@ -165,6 +167,7 @@ impl Server {
             summary,
             control,
             recorder,
+            word,
         } = parts;
         let volumes = Arc::new(core.volumes().clone());
         let bell = Rc::new(control.bell.as_fd().try_clone_to_owned()?);
@@ -207,6 +210,7 @@ impl Server {
             control,
             bell,
             commands: PendingCommands::default(),
+            word,
             writers: Writers::new(),
             last_barred: [None; VOLUMES_MAX],
             undo: Undo::default(),
@@ -619,12 +623,13 @@ impl Server {
                 if let Some(stop) = self.stop.as_mut().filter(|stop| stop.id == id) {
                     stop.done = true;
                 }
+                let result = result.map_err(|error| AdminError::refusal(&error, self.word));
                 self.commands.answered(id, result);
             }
-            Output::Log(LogLine { level, text }) => match level {
-                LogLevel::Info => tracing::info!("{text}"),
-                LogLevel::Warn => tracing::warn!("{text}"),
-                LogLevel::Error => tracing::error!("{text}"),
+            Output::Log(LogLine { level, message }) => match level {
+                LogLevel::Info => tracing::info!("{}", (self.word)(&message)),
+                LogLevel::Warn => tracing::warn!("{}", (self.word)(&message)),
+                LogLevel::Error => tracing::error!("{}", (self.word)(&message)),
             },
         }
     }

@@ -23,7 +23,7 @@ use super::ring::{Ring, RingError};
 use super::{
     Ground, MEMORY_BYTES_MIN, OPERATIONS_MAX, ReactorError, data_path_bytes, sizes, summary,
 };
-use crate::channel::{DataEnd, UndoParams};
+use crate::channel::{DataEnd, UndoParams, Wording};
 
 /// Another process that holds the memory for the data path, and frees it as this one takes it.
 pub trait MemorySource: Send + Sync {
@@ -57,6 +57,8 @@ pub struct Params {
     pub control: DataEnd,
     /// The recorder for the I/O trace.
     pub recorder: Recorder,
+    /// The words for the core's refusals and log lines.
+    pub word: Wording,
 }
 
 /// Opens the ring, the files and the pool, and calls `make_core` to recover the core from the
@@ -147,6 +149,7 @@ fn prepare(
         summary: params.meta.with_file_name(sums::SUMMARY_FILE),
         control: params.control,
         recorder: params.recorder,
+        word: params.word,
     })?;
     server.open_undo(params.undo, params.obsolete_undo, params.meta);
     Ok(server)

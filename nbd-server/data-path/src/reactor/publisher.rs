@@ -201,7 +201,6 @@ impl Publisher {
             || last.suspended != view.suspended
             || last.health != view.health
             || last.health_reason != view.health_reason
-            || last.notice != view.notice
             || last.serving != view.serving
             || last.disk_state != view.disk_state
             || last.verify.by != view.verify.by

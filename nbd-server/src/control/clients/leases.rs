@@ -11,7 +11,7 @@ use repl_cluster::admin::lease::{KnownRecord, Lease};
 use repl_cluster::admin::{AdminError, ExitCode, WriteLeaseStatus};
 use repl_cluster::host::clock::now as boottime;
 use repl_cluster::nbd_client::claim::OpenError;
-use repl_nbd::exports::{CLAIM_SEPARATOR, ExportQuery};
+use repl_nbd::exports::{CLAIM_SEPARATOR, ExportQuery, REWINDING};
 use replicator::io::AdminCommand;
 use replicator::types::{RecordId, VOLUMES_MAX, VolumeId};
 use replicator::write_lease::{Claim, ClaimRefusal, LeaseNumber, TakeRefusal};
@@ -214,7 +214,10 @@ impl Clients {
         } = refusal
         else {
             let why = self.serving().err();
-            return self.not_serving(why.unwrap_or_else(|| format!("{volume}: {refusal}")));
+            return self.not_serving(why.unwrap_or_else(|| match refusal {
+                TakeRefusal::Rewinding => format!("{volume}: {REWINDING}"),
+                _ => format!("{volume}: {refusal}"),
+            }));
         };
         let owner = owner.map_or_else(|| "a removed node".to_owned(), |node| self.cx.name_of(node));
         let text = if is_connected {

@@ -90,6 +90,8 @@ fn peer_delay(peer: &PeerView) -> Delay {
 
 #[cfg(test)]
 mod tests {
+    use replicator::next_step::NextStep;
+
     use super::*;
     use replicator::types::Time;
     use replicator::view::Diagnosis;
@@ -115,6 +117,8 @@ mod tests {
             (ConnectionState::Connecting, absent.1);
         delay(command, &view, &Site::new("a").volumes())
     }
+
+    const APART: (&str, NextStep) = ("another history", NextStep::DiscardOneHistory);
 
     #[test]
     fn a_command_waits_only_for_the_peers_that_it_needs() {
@@ -195,7 +199,7 @@ mod tests {
             ),
             (
                 Role::Secondary,
-                |p| (p.connection, p.apart) = (ConnectionState::StandAlone, Some("")),
+                |p| (p.connection, p.apart) = (ConnectionState::StandAlone, Some(APART)),
                 Delay::Brief,
             ),
         ];
@@ -234,7 +238,7 @@ mod tests {
             delays(&view),
             [Delay::None, Delay::UntilTimeout, Delay::None]
         );
-        view.peers[0].apart = Some("another history");
+        view.peers[0].apart = Some(APART);
         assert_eq!(delays(&view), [Delay::None, Delay::Brief, Delay::None]);
         view.primary = Some(NodeId(1));
         assert_eq!(delays(&view), [Delay::None; 3]);

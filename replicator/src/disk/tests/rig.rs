@@ -445,7 +445,7 @@ impl Rig {
                     Output::Disk { ticket, op } => {
                         self.in_flight.push((self.files.writes, ticket, op));
                     }
-                    Output::Log(line) => self.logged.push(line.text),
+                    Output::Log(line) => self.logged.push(line.message.text),
                     other => self.outputs.push(other),
                 }
             }

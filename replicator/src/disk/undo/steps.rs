@@ -215,7 +215,7 @@ impl<M: Memory> Disk<M> {
         let is_done = self.finish_undo(env);
         if is_done && self.undo.is_active() && !self.superblock().has_undo {
             self.jobs_after = self.update_superblock(|sb| sb.has_undo = true);
-            env.info("undo has started: old blocks are saved from now on".into());
+            env.info("undo has started: old blocks are saved from now on");
         }
         is_done
     }

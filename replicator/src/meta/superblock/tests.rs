@@ -256,7 +256,7 @@ fn unusable_metadata_reports_the_reason() {
     }
     assert_eq!(chosen(&newer), Err(MetaError::Version(4)));
     assert!(MetaError::Version(4).to_string().contains("newer version"));
-    assert!(MetaError::Version(2).to_string().contains("create --wipe"));
+    assert!(MetaError::Version(2).to_string().contains("older version"));
 }
 
 /// Recomputes the checksum.

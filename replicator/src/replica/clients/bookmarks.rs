@@ -44,9 +44,8 @@ impl Bookmarks {
             let result = if request.record.is_some_and(|seq| seq <= cx.disk.committed()) {
                 Ok(())
             } else if cx.env.now() >= request.deadline {
-                let text = "timed out waiting for a majority to commit the mark: check the other \
-                            nodes with replctl status, and try again";
-                Err(AdminError::NoQuorum(text.into()))
+                let text = "timed out waiting for a majority to commit the mark";
+                Err(AdminError::NoQuorum(message!([CheckPeers], "{text}")))
             } else {
                 return true;
             };

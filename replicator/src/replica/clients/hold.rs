@@ -81,7 +81,7 @@ impl Hold {
         operator: AdminId,
         deadline: Time,
     ) {
-        env.info("suspend-io: holding writes and bringing the stores up to date".into());
+        env.info("suspend-io: holding writes and bringing the stores up to date");
         *self = Self::Draining {
             operator,
             deadline,
@@ -100,7 +100,7 @@ impl Hold {
         if self.holds_writes() {
             let text = "resume-io was run before the stores were up to date";
             self.end(env, AdminError::Failed(text.into()));
-            env.info("resume-io: writes continue".into());
+            env.info("resume-io: writes continue");
             return Ok(());
         }
         if matches!(std::mem::take(self), Self::Lost) {
@@ -191,7 +191,7 @@ impl Hold {
 
     pub(crate) fn on_term_ended<M: Memory>(&mut self, env: &mut Env<M>) {
         if self.holds_writes() {
-            env.warn("the hold has ended: this node is no longer Primary".into());
+            env.warn("the hold has ended: this node is no longer Primary");
             let text = "this node stopped being Primary: writes are not held";
             self.end(env, AdminError::Failed(text.into()));
             *self = Self::Lost;

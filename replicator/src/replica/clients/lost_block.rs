@@ -85,8 +85,8 @@ impl<B: Buffer> LostBlockZeroer<B> {
     ) {
         let Some(request) = &mut self.0 else { return };
         let result = request.advance(clients, cx).or_else(|| {
-            let text = "timed out: check the nodes with replctl status --all, and try again";
-            (cx.env.now() >= request.deadline).then(|| Err(AdminError::Failed(text.into())))
+            (cx.env.now() >= request.deadline)
+                .then(|| Err(AdminError::Failed(message!([CheckPeers], "timed out"))))
         });
         if let Some(result) = result {
             cx.env.answer(request.operator, result);
@@ -118,7 +118,7 @@ impl<B: Buffer> Request<B> {
             State::Admitted(seq) => return (*seq <= cx.disk.committed()).then_some(Ok(())),
             _ if block >= accessible_bytes(cx.disk, volume) / BLOCK_BYTES_U64 => {
                 let text = format!("the volume has no block {block}");
-                return Some(Err(AdminError::Failed(text)));
+                return Some(Err(AdminError::Failed(text.into())));
             }
             _ if is_superseded(cx.disk, cx.role, volume, block) => return Some(Ok(())),
             State::Reading => return None,

@@ -484,9 +484,8 @@ impl Leases {
             let result: AdminResult = if waiter.record.is_some_and(is_committed) {
                 Ok(())
             } else if env.now() >= waiter.deadline {
-                let text = "timed out waiting for a majority to commit the write lease: check the \
-                            other nodes with replctl status, and try again";
-                Err(AdminError::NoQuorum(text.into()))
+                let text = "timed out waiting for a majority to commit the write lease";
+                Err(AdminError::NoQuorum(message!([CheckPeers], "{text}")))
             } else {
                 return true;
             };

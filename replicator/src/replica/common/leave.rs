@@ -1,5 +1,5 @@
 //! The codes in `Frame::Renewed`, the Primary's answer to a node that asks to leave the membership
-//! before it discards its data (C4) or stops (M7). Refusals use the exit codes of `replctl`.
+//! before it discards its data (C4) or stops (M7). Refusals use the tools' exit codes.
 
 /// The node's incarnation is out of the membership, and that change is committed.
 pub(crate) const GRANTED: u32 = 0;

@@ -1,10 +1,11 @@
 //! One peer: its connection, its latest report, and its progress in this Primary's log.
 
 use crate::env::Env;
-use crate::io::{ANOTHER_HISTORY, Output};
+use crate::io::Output;
 use crate::journal::log::Tail;
 use crate::memory::Memory;
 use crate::meta::cautions::DistrustReason;
+use crate::next_step::NextStep;
 use crate::types::*;
 use crate::wire::frame::{Disks, Frame, Presence, Report, Stance};
 use crate::wire::numbers::Numbers;
@@ -60,23 +61,29 @@ pub(crate) enum Exclusion {
 }
 
 impl Exclusion {
-    /// The explanation for operators.
-    pub(crate) fn reason(self) -> &'static str {
+    /// The explanation for operators, and the remedy.
+    pub(crate) fn reason(self) -> (&'static str, NextStep) {
+        use {DistrustReason::*, NextStep::*};
         match self {
-            Self::Resource => {
+            Self::Resource => (
                 "it belongs to another resource with the same name: check the addresses; if they \
-                 are right, one side's data must be destroyed (replctl create --wipe)"
-            }
-            Self::History => ANOTHER_HISTORY,
-            Self::Withheld => {
-                "it withholds its vote, because a node was promoted with --force: see replctl \
-                 explain vote-withheld"
-            }
-            Self::Distrusted(DistrustReason::Copied) => {
-                "two copies of it have run at once: see replctl explain witness-copied"
-            }
-            Self::Distrusted(DistrustReason::Overruled) => {
-                "an operator has overruled it: see replctl explain witness-ahead"
+                 are right, one side's data must be destroyed",
+                Wipe,
+            ),
+            Self::History => (
+                "it has another history after a forced promotion",
+                DiscardOneHistory,
+            ),
+            Self::Withheld => (
+                "it withholds its vote, because a node was promoted with --force",
+                Explain("vote-withheld"),
+            ),
+            Self::Distrusted(Copied) => (
+                "two copies of it have run at once",
+                Explain("witness-copied"),
+            ),
+            Self::Distrusted(Overruled) => {
+                ("an operator has overruled it", Explain("witness-ahead"))
             }
         }
     }

@@ -139,11 +139,11 @@ impl RoleView {
             return Ok(());
         }
         Err(match self.live_upstream() {
-            Some(upstream) => AdminError::OtherPrimary(format!(
+            Some(upstream) => AdminError::OtherPrimary(message!(
                 "{} is Primary: {task} there",
                 env.name_or_number(upstream.node)
             )),
-            None => AdminError::Failed(format!("this node is not Primary: {task} on the Primary")),
+            None => AdminError::Failed(message!("this node is not Primary: {task} on the Primary")),
         })
     }
 }

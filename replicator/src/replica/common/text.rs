@@ -5,11 +5,6 @@ use std::fmt::{Display, Write as _};
 use crate::io::AdminError;
 use crate::view::Sentence;
 
-/// The remedy for a witness that cannot join with its present state. The commands depend on the
-/// program that runs the witness, which the core does not know.
-pub(crate) const WITNESS_RESET: &str =
-    "the witness must be set up again: replctl status --all has the commands, also see witness.md";
-
 /// Joins items with a separator, without allocating. A result that is too long is truncated.
 pub(crate) fn joined(items: impl Iterator<Item: Display>, separator: &str) -> Sentence {
     let mut all = Sentence::default();

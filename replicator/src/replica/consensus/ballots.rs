@@ -237,10 +237,8 @@ impl Ballots {
             b.aim.is_about_fence() && (b.target == target || b.aim == aim && target.is_none())
         };
         let text = if aim == Aim::Failover && cx.role.is_leader() {
-            &format!(
-                "this node is Primary: run the command on another node, or {}",
-                cx.env.advice_to_step_down()
-            )
+            let text = message!([StepDown, OrUseAnotherNode], "this node is Primary");
+            return Err(AdminError::Failed(text));
         } else if let Some(obstacle) = cx.conditions.obstacle_to(Action::Fence) {
             match obstacle {
                 Condition::Forking => {

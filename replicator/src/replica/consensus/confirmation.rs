@@ -63,7 +63,7 @@ impl Confirmation {
                 return Ok(());
             }
         };
-        Err(AdminError::Failed(text))
+        Err(AdminError::Failed(text.into()))
     }
 
     /// Takes the vote of a peer that has announced its stop, if it is the other of two nodes (F4).

@@ -79,7 +79,7 @@ impl Departure {
             wait.conn = None;
         }
         if code == leave::GRANTED {
-            env.info("the Primary continues without this node, which returns automatically".into());
+            env.info("the Primary continues without this node, which returns automatically");
         }
     }
 

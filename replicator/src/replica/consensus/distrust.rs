@@ -146,13 +146,14 @@ impl<M: Memory> Context<'_, M> {
             return self.disk.schedule_superblock_write();
         };
         self.env.error(match reason {
-            DistrustReason::Copied => format!(
-                "two copies of the witness {name} are running: its vote no longer counts; stop \
-                 one copy, then run `replctl replace {name}` on the Primary"
+            DistrustReason::Copied => message!(
+                [Replace(name), On(None)],
+                "two copies of the witness {name} are running: its vote no longer counts; first \
+                 stop one copy"
             ),
-            DistrustReason::Overruled => format!(
-                "an operator has overruled the witness {name}: its vote counts again after \
-                 `replctl replace {name}` on the Primary"
+            DistrustReason::Overruled => message!(
+                [Replace(name), On(None)],
+                "an operator has overruled the witness {name}: its vote no longer counts"
             ),
         });
         let distrust = Some(distrust);
@@ -214,7 +215,7 @@ impl<M: Memory> Context<'_, M> {
     /// remembers newer records (X3). Returns the superblock version that makes it durable.
     pub(crate) fn overrule(&mut self) -> Result<Version, AdminError> {
         let (env, config) = (&*self.env, self.disk.log().config());
-        let failed = |text: String| Err(AdminError::Failed(text));
+        let failed = |text| Err(AdminError::Failed(text));
         let Some(config) = config.map(|c| &c.config).filter(|_| !env.is_witness()) else {
             return failed("this node has no data: run this on a data node that has".into());
         };
@@ -227,7 +228,7 @@ impl<M: Memory> Context<'_, M> {
         } in config.nodes.iter().filter(is_data_node)
         {
             if self.peers.with_incarnation(*incarnation).is_none() {
-                return Err(AdminError::NoQuorum(format!(
+                return Err(AdminError::NoQuorum(message!(
                     "{name} is not connected, and may have the newest writes: start repld \
                          there, and try again"
                 )));
@@ -237,11 +238,8 @@ impl<M: Memory> Context<'_, M> {
             if self.disk.superblock().cautions.distrust.is_some() {
                 return Ok(self.disk.schedule_superblock_write());
             }
-            return failed(
-                "no witness remembers records that this node lacks: nothing was changed; run \
-                 replctl status --all for the next step"
-                    .into(),
-            );
+            let text = "no witness remembers records that this node lacks: nothing was changed";
+            return failed(message!([SeeAllNodes], "{text}"));
         };
         let Some(entry) = config.entry(&env.name(ahead.witness)) else {
             return failed("the witness is not part of the resource".into());

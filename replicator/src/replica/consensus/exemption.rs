@@ -183,7 +183,7 @@ impl Exemption {
                 return;
             }
             self.state = State::Renewing;
-            env.info("this node is the only member: its lease needs no majority".into());
+            env.info("this node is the only member: its lease needs no majority");
         }
         let has_time = self.until.since(now) > env.config().lease_ns() * YIELD_PERCENT / 100;
         if !(has_waiting_change && is_supported && has_time) {
@@ -208,7 +208,7 @@ impl Exemption {
 
     fn end<M: Memory>(&mut self, env: &mut Env<M>, next: State) {
         if std::mem::replace(&mut self.state, next) == State::Renewing {
-            env.info("the lease needs a majority again".into());
+            env.info("the lease needs a majority again");
         }
     }
 

@@ -76,17 +76,16 @@ pub(crate) fn restore_vote<M: Memory>(
     };
     if let Some(forced) = peers.iter().find(|peer| peer.serves_other_history()) {
         let name = env.name(forced.node());
-        return Err(AdminError::OtherPrimary(format!(
+        return Err(AdminError::OtherPrimary(message!(
             "{name} serves the forced history, so two hosts would serve: first stop the service \
              and repld on {name}"
         )));
     }
     if !may_have_old_host(env, disk, peers, fork) {
-        let text = "no host has the old history any more, so nothing was changed: to let this \
-                    witness join the new one, follow replctl status --all on the Primary";
-        return Err(AdminError::NoData(text.into()));
+        let text = "no host has the old history any more, so nothing was changed";
+        return Err(AdminError::NoData(message!([AskDataNode], "{text}")));
     }
-    env.warn("an operator keeps the old history: this witness votes again".into());
+    env.warn("an operator keeps the old history: this witness votes again");
     let is_dismissed = true;
     Ok(disk.update_superblock(|sb| {
         sb.cautions.fork = Some(KnownFork {

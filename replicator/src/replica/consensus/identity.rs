@@ -127,9 +127,10 @@ pub(crate) fn on_rollback_shown<M: Memory>(
     if acked > disk.superblock().damaged_until {
         record_rollback(env, disk, acked);
         if is_unconfirmed {
-            env.error(format!(
+            env.error(message!(
+                [Explain("witness-ahead")],
                 "only the witness {} reports this rollback: copies of the hosts, as in a test \
-                 restore, may have used it; see replctl explain witness-ahead",
+                 restore, may have used it",
                 env.name(from)
             ));
         }
@@ -164,7 +165,7 @@ pub(crate) fn bound_total_loss<M: Memory>(env: &Env<M>, disk: &mut Disk<M>, peer
 /// Clears the damage once the log has caught up.
 pub(crate) fn clear_repaired_damage<M: Memory>(env: &mut Env<M>, disk: &mut Disk<M>) {
     if is_damaged(disk) && durable_record(env, disk) >= disk.superblock().damaged_until {
-        env.info("this node's journal has caught up and is no longer damaged".into());
+        env.info("this node's journal has caught up and is no longer damaged");
         // The log has every committed record again, and only committed records were ever applied.
         disk.set_maybe_applied_until(disk.maybe_applied_until().min(disk.log().tail().id.seq));
         disk.update_superblock(|sb| {

@@ -13,6 +13,7 @@ use crate::env::Env;
 use crate::io::*;
 use crate::memory::Memory;
 use crate::meta::config::{ClusterConfig, Standing};
+use crate::next_step::Message;
 use crate::replica::common::condition::Conditions;
 use crate::replica::common::configs::Configs;
 use crate::replica::common::leave;
@@ -132,7 +133,7 @@ impl Membership {
         if let Command::Drop(node) = command {
             self.cancel_return(node);
             // The operator who asked to admit the node may have left long ago.
-            let text = format!("cancelled by replctl drop {}", cx.env.name_or_number(node));
+            let text = message!("cancelled by the drop of {}", cx.env.name_or_number(node));
             self.cancel(
                 cx,
                 |r| r.node == node && matches!(r.goal, Goal::In(_)),
@@ -300,11 +301,11 @@ impl Membership {
         &mut self,
         cx: &mut Context<'_, M>,
         matches: impl Fn(&Request) -> bool,
-        text: &str,
+        text: &Message,
     ) {
         let cancelled: Vec<_> = self.requests.extract_if(.., |r| matches(r)).collect();
         for request in cancelled {
-            self.answer(cx, request.requester, Err(AdminError::Failed(text.into())));
+            self.answer(cx, request.requester, Err(AdminError::Failed(text.clone())));
         }
     }
 
@@ -419,9 +420,8 @@ impl Membership {
     }
 
     pub(crate) fn on_term_ended<M: Memory>(&mut self, cx: &mut Context<'_, M>) {
-        let text = "this node stopped being Primary: run replctl status on the next Primary to \
-                    see whether the change was made";
-        self.cancel(cx, |_| true, text);
+        let text = message!([AskNextPrimary], "this node stopped being Primary");
+        self.cancel(cx, |_| true, &text);
         self.returning.clear();
     }
 

@@ -346,8 +346,7 @@ impl Reservations {
         if let Some(kept) = &mut self.kept {
             if cx.env.now() >= kept.until {
                 if !kept.is_ending {
-                    cx.env
-                        .warn("the reservation for a restart has run out".into());
+                    cx.env.warn("the reservation for a restart has run out");
                 }
                 self.forget(cx.disk);
             } else if cx.disk.is_version_durable(kept.version)
@@ -374,9 +373,9 @@ impl Reservations {
         let own_version = self.kept_for(cx.env, cx.env.me()).map(|kept| kept.version);
         let request = self.request.as_mut()?;
         if cx.env.now() >= request.deadline {
-            return Some(Err(AdminError::NoQuorum(format!(
-                "a majority of the nodes did not grant the reservation in time{}; check them with \
-                 replctl status, and try again",
+            return Some(Err(AdminError::NoQuorum(message!(
+                [CheckPeers],
+                "a majority of the nodes did not grant the reservation in time{}",
                 cx.peers.disconnected_suffix(cx.env)
             ))));
         }

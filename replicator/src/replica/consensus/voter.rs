@@ -338,7 +338,7 @@ impl Voter {
         if was_fenced {
             env.info(format!("{name} is no longer fenced"));
         } else if node == env.me() {
-            env.warn("this node is fenced: it cannot be Primary until it is unfenced".into());
+            env.warn("this node is fenced: it cannot be Primary until it is unfenced");
             return true;
         } else {
             env.warn(format!("{name} is fenced: it cannot be promoted"));

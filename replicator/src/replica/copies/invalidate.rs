@@ -147,17 +147,18 @@ impl Invalidation {
         let text = match cx.conditions.obstacle_to(Action::Invalidate) {
             Some(Condition::Witness) => "a witness has no data to discard",
             Some(other) => other.reason(),
-            None if cx.role.is_leader() => &format!(
-                "this node is Primary, so its data cannot be discarded: {}",
-                cx.env.advice_to_step_down()
-            ),
+            None if cx.role.is_leader() => {
+                let text = "this node is Primary, so its data cannot be discarded";
+                return Err(AdminError::Failed(message!([StepDown], "{text}")));
+            }
             None if cx.is_candidate => "this node is being promoted: wait until that ends",
             None if cx.is_fencing => "this node is fencing another node: wait until that ends",
             None if self.0.is_some() => "this node is already discarding its data",
             None if cx.disk.merge_lacks_room() => return Err(text::merge_lacks_room()),
             None if has_not_joined(cx.disk) => {
-                "this node has no data to discard: to let it join, run replctl replace on the \
-                 Primary"
+                let me = cx.env.name(cx.env.me());
+                let text = message!([Replace(me), On(None)], "this node has no data to discard");
+                return Err(AdminError::Failed(text));
             }
             None if cx.role.has_primary() || cx.peers.include_other_history() || insists => {
                 return Ok(());
@@ -254,7 +255,7 @@ impl Invalidation {
             Phase::Writing(version) if disk.is_version_durable(version) => {
                 let text = "this node has discarded its data and is a new incarnation; its stores \
                             are the seed for its resync";
-                env.warn(text.into());
+                env.warn(text);
                 Ok(())
             }
             _ => return,
@@ -279,13 +280,13 @@ impl Invalidation {
 /// Checks whether foreign stores may be overwritten with the Primary's data.
 fn check_refill<M: Memory>(cx: &Context<'_, M>, insists: bool) -> AdminResult {
     let text = if let Some(obstacle) = cx.conditions.obstacle_to(Action::Invalidate) {
-        obstacle.reason()
+        obstacle.reason().into()
     } else if cx.disk.foreign_stores().missing != 0 {
-        "a store of this node is missing (replctl status names it): reconnect its disk or provide \
-         an empty one, then restart repld"
+        let text = "a store of this node is missing: reconnect its disk or provide an empty one";
+        message!([SeeStatus], "{text}, then restart repld")
     } else if has_not_joined(cx.disk) {
-        "this node has not joined the resource yet: check that the config names the right stores; \
-         replctl create --wipe destroys their data and recreates the node"
+        let text = "check that the config names the right stores";
+        message!([Wipe], "this node has not joined the resource yet: {text}")
     } else if cx.role.live_upstream().is_some() || insists {
         return Ok(());
     } else {
@@ -293,7 +294,7 @@ fn check_refill<M: Memory>(cx: &Context<'_, M>, insists: bool) -> AdminResult {
                     the store's data anyway with --force";
         return Err(AdminError::NoData(text.into()));
     };
-    Err(AdminError::Failed(text.into()))
+    Err(AdminError::Failed(text))
 }
 
 #[cfg(test)]

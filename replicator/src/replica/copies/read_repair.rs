@@ -476,14 +476,14 @@ impl<B: Buffer> ReadRepair<B> {
                 })
                 | None => Ok(()),
                 Some(State::Found { .. }) => {
-                    Err("it is bad again after each repair: replace this node's disk")
+                    Err("it is bad again after each repair: replace this node's disk".into())
                 }
                 Some(State::Lost) => {
-                    Err("no reachable node has a good copy: see replctl status --all")
+                    Err(message!([SeeAllNodes], "no reachable node has a good copy"))
                 }
             };
             self.reports.swap_remove(at);
-            env.answer(id, result.map_err(|why| AdminError::Failed(why.into())));
+            env.answer(id, result.map_err(AdminError::Failed));
         }
     }
 

@@ -202,8 +202,7 @@ impl Resync {
         cx.disk.update_superblock(|sb| sb.replaced |= foreign.other);
         cx.env.warn(
             "overwriting the replaced stores with a full resync: this node is Inconsistent until \
-             it is complete"
-                .into(),
+             it is complete",
         );
         self.switch_to_in_place(cx);
     }
@@ -377,8 +376,7 @@ impl Resync {
             if cx.disk.journal_is_durable() {
                 cx.env.error(
                     "there is no space to stage the resync: writing directly to the stores. This \
-                     node is Inconsistent and cannot be promoted until the resync is complete"
-                        .into(),
+                     node is Inconsistent and cannot be promoted until the resync is complete",
                 );
                 self.switch_to_in_place(cx);
             }
@@ -392,7 +390,7 @@ impl Resync {
                 "this node is too far behind the Primary's journal: staging a resync; the stores \
                  stay unchanged until it is complete"
             };
-            cx.env.warn(text.into());
+            cx.env.warn(text);
             // The superblock must first stop referring to an earlier stage, or a restart would look
             // for it.
             let version = cx.disk.schedule_superblock_write();
@@ -414,7 +412,7 @@ impl Resync {
             transfer.wait_for_space(cx.env.now());
             let text = "there is no space to clear the stage: free some in data_dir; retrying \
                         every few seconds";
-            return cx.env.error(text.into());
+            return cx.env.error(text);
         }
         if std::mem::take(&mut transfer.must_report) {
             cx.events.push(Event::Report);

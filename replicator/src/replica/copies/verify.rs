@@ -72,9 +72,7 @@ impl<M: Memory> Context<'_, M> {
                 Some("this node is a witness and has no data: run verify on a data node")
             }
             Some(other) => Some(other.reason()),
-            None => self
-                .is_held
-                .then_some("writes are held by suspend-io: run replctl resume-io first"),
+            None => self.is_held.then_some("writes are held by suspend-io"),
         }
     }
 }
@@ -125,14 +123,18 @@ impl Verifier {
         bytes_per_second: u64,
     ) -> AdminResult {
         let text = if let Some(reason) = cx.obstacle() {
-            reason.into()
+            match cx.conditions.allow(Action::Verify) {
+                true => message!([ResumeIo], "{reason}"),
+                false => reason.into(),
+            }
         } else if self.run.is_some() {
-            "a verification is already running: follow it with replctl status, or run replctl \
-             verify --stop"
-                .into()
+            message!(
+                [FollowProgress, StopVerify],
+                "a verification is already running"
+            )
         } else if let Some(node) = self.verifying_peer(cx.env.now()) {
             let name = cx.env.name(node);
-            format!("{name} is already verifying: wait, or run replctl verify --stop there")
+            message!([StopVerify, On(Some(name))], "{name} is already verifying")
         } else {
             self.run = Some(Box::new(Run::new(cx, repair, bytes_per_second)));
             self.findings.shown.clear();
@@ -153,7 +155,7 @@ impl Verifier {
             .filter(|_| self.run.is_none())
         {
             let name = cx.env.name(node);
-            let text = format!("the verification runs on {name}: run replctl verify --stop there");
+            let text = message!([StopVerify, On(Some(name))], "{name} runs the verification");
             return Err(AdminError::Failed(text));
         }
         self.abort(cx);

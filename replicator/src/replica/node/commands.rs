@@ -17,7 +17,7 @@ impl<M: Memory> Replica<M> {
         let works_after_failure =
             matches!(command, C::Drain | C::ShutDown | C::ReleaseLease { .. });
         let result = match self.lifecycle.failure {
-            Some(reason) if !works_after_failure => Some(Err(AdminError::Failed(format!(
+            Some(reason) if !works_after_failure => Some(Err(AdminError::Failed(message!(
                 "this node has failed: {reason}; fix the cause and restart repld"
             )))),
             _ => self.execute(id, command),

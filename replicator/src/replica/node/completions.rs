@@ -58,7 +58,7 @@ impl<M: Memory> Replica<M> {
                 self.lifecycle.sums_pages_lost += 1;
                 let text = "a checksum page cannot be read: its blocks are not checked until they \
                             are rewritten or verified against a peer";
-                self.env.error(text.into());
+                self.env.error(text);
             }
             // A restart will find out how much of the stage is still usable.
             Err(Table::Staged | Table::Image) => {

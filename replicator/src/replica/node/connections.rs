@@ -302,8 +302,7 @@ impl<M: Memory> Replica<M> {
             // has lost data that it once had.
             identity::record_rollback(&mut self.env, &mut self.disk, at.max(peer_tail));
         } else {
-            self.env
-                .info("this node has joined the new resource".into());
+            self.env.info("this node has joined the new resource");
         }
         self.start_demanded_resync();
     }
@@ -362,8 +361,9 @@ impl<M: Memory> Replica<M> {
         };
         let (is_new, name) = (peer.exclude(why), self.env.name(node));
         if is_new {
+            let (why, step) = why.reason();
             self.env
-                .warn(format!("not replicating with {name}: {}", why.reason()));
+                .warn(message!([step], "not replicating with {name}: {why}"));
         }
         self.exemption.on_excluded(&mut self.env, &self.disk, peer);
         // A data node ignores a fork while its own history has a Primary.

@@ -171,7 +171,7 @@ impl<M: Memory> Replica<M> {
         if !self.tracker.is_outdated() {
             let text = "this node is too far behind the Primary's journal: it is Outdated and \
                         needs a resync";
-            self.env.warn(text.into());
+            self.env.warn(text);
         }
         self.tracker.set_outdated(true);
         // The stores must stop advancing, because the resync compares its blocks with them.

@@ -156,7 +156,7 @@ impl<M: Memory> Replica<M> {
                 identity::check_invitation(&self.env, &self.disk, conn, &told)?;
                 if is_blank(&self.disk) && self.adopt_identity(told.uuid, told.history) {
                     let text = "this node is joining: replicating from the start of the journal";
-                    self.env.info(text.into());
+                    self.env.info(text);
                 }
             }
 
@@ -463,7 +463,7 @@ impl<M: Memory> Replica<M> {
             && !is_fenced(&self.disk, self.env.me())
         {
             let text = "a peer asked this node to become Primary, because it has the newest data";
-            self.env.info(text.into());
+            self.env.info(text);
             let (now, time_ns) = (
                 self.env.now(),
                 u64::from(for_ms.min(NOMINATION_MS_MAX)) * 1_000_000,

@@ -18,7 +18,7 @@ impl<M: Memory> Replica<M> {
         self.step_down();
         let text =
             "the service is still set up on this host, so the other nodes wait for the lease";
-        self.env.info(text.into());
+        self.env.info(text);
     }
 
     /// After a start, finds out whether the only lease that this node may have supported is its
@@ -65,11 +65,11 @@ impl<M: Memory> Replica<M> {
         let (env, disk) = (&mut self.env, &self.disk);
         let relief = self.relief.get_or_insert_with(|| Relief::new(env, disk));
         if let Some(successor) = relief.poll(env, disk, &mut self.peers) {
-            env.error(format!(
-                "clients have waited too long for this node's disks, and those of {} answer: \
-                 demoting so that an UpToDate peer can serve; without automatic failover, run \
-                 replctl promote there",
-                env.name(successor)
+            let name = env.name(successor);
+            env.error(message!(
+                [Promote(name)],
+                "clients have waited too long for this node's disks, and those of {name} answer: \
+                 demoting so that an UpToDate peer can serve. Without automatic failover"
             ));
             self.demote_on_request(None);
         }

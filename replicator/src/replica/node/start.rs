@@ -126,21 +126,21 @@ fn log_damage<M: Memory>(
     if is_damaged(disk) {
         let text = "acknowledged records are damaged or missing on this node: it does not count \
                     until it has caught up";
-        env.error(text.into());
+        env.error(text);
     }
     if disk.foreign_stores().any() {
         let text = "a store is not the one that this node wrote: this node is Inconsistent, and \
                     writes nothing to its stores";
-        env.error(text.into());
+        env.error(text);
     }
     if are_sums_old {
         let text = "the checksum file is older than the metadata: its disk lost writes, or an old \
                     file was restored. Blocks that do not match it are compared with the peers' \
                     copies";
-        env.error(text.into());
+        env.error(text);
     }
     if is_stage_lost {
-        env.warn("the index of the staged resync data is incomplete: restarting the resync".into());
+        env.warn("the index of the staged resync data is incomplete: restarting the resync");
     }
     if lost_pages > 0 {
         env.error(format!(

@@ -103,7 +103,7 @@ impl<M: Memory> Replica<M> {
             None if self.disk.merge_lacks_room() => {
                 let warning = "stopping with a resync only partly applied: do not copy the \
                                stores; free some space and start repld to complete it";
-                self.env.warn(warning.into());
+                self.env.warn(warning);
                 Err(text::merge_lacks_room())
             }
             None => return,

@@ -153,7 +153,7 @@ impl<M: Memory> Replica<M> {
                 if !self.ballots.is_candidate() {
                     let text = "a peer holds a newer epoch from a failed promotion: moving to a \
                                 higher epoch";
-                    env.info(text.into());
+                    env.info(text);
                 }
                 // Each turn extends the deadline, because a slow voter may need more than one.
                 let deadline = env.now().after(10 * env.config().lease_ns());

@@ -43,15 +43,14 @@ impl<M: Memory> Replica<M> {
     pub(super) fn repair_block(&mut self, id: AdminId, volume: VolumeId, block: u64) {
         // These are the conditions in which a verification may repair a block.
         let obstacle = if !self.conditions().allow(Action::Verify) || self.hold.holds_writes() {
-            "this node repairs no blocks now: see replctl status"
+            message!([SeeStatus], "this node repairs no blocks now")
         } else if block >= self.disk.sums().blocks(volume) {
-            "the volume has no such block"
+            "the volume has no such block".into()
         } else {
             let (read_repair, mut cx) = self.lend_read_repair();
             return read_repair.on_report(&mut cx, id, volume, block);
         };
-        self.env
-            .answer(id, Err(AdminError::Failed(obstacle.into())));
+        self.env.answer(id, Err(AdminError::Failed(obstacle)));
     }
 
     pub(super) fn request_bookmark(&mut self, id: AdminId, name: Bookmark, deadline: Time) {
@@ -70,13 +69,13 @@ impl<M: Memory> Replica<M> {
     /// Fails unless this Primary may append a record for an operator among the clients' writes.
     pub(super) fn check_new_record(&self) -> AdminResult {
         let obstacle = if self.hold.holds_writes() {
-            "writes are held: run replctl resume-io first"
+            message!([ResumeIo], "writes are held")
         } else if !self.is_serving() {
-            "this node does not serve yet: try again"
+            "this node does not serve yet: try again".into()
         } else {
             return Ok(());
         };
-        Err(AdminError::Failed(obstacle.into()))
+        Err(AdminError::Failed(obstacle))
     }
 
     pub(super) fn advance_bookmarks(&mut self) {

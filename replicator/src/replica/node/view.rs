@@ -7,8 +7,7 @@ use crate::replica::common::configs::Configs;
 use crate::replica::common::local::{is_fenced, journal_floor};
 use crate::replica::common::peer::Peer;
 use crate::replica::consensus::ballots::{can_return, missing_data_advice};
-use crate::replica::status::{HealthFacts, count_progress};
-use crate::status::ailment::Ailment;
+use crate::replica::status::{HealthFacts, Verdict, count_progress};
 use crate::types::*;
 use crate::view::contact::MajorityContact;
 use crate::view::*;
@@ -17,10 +16,11 @@ impl<M: Memory> Replica<M> {
     /// A snapshot of the node's state.
     #[must_use]
     pub fn view(&self) -> View {
-        self.view_with_ailment().0
+        self.view_with_verdict().0
     }
 
-    fn view_with_ailment(&self) -> (View, Option<Ailment>) {
+    /// Also returns the verdict, and whether the resource lacks a Primary.
+    fn view_with_verdict(&self) -> (View, Verdict, bool) {
         let (status, role, now, me) = (self.status(), self.role(), self.env.now(), self.env.me());
         let (configs, repairs) = (Configs::of(&self.disk), self.read_repair.counts());
         // A Primary that moves to a higher epoch is still shown as Primary, because its clients
@@ -49,7 +49,6 @@ impl<M: Memory> Replica<M> {
             },
             health: Health::Ok,
             health_reason: Sentence::default(),
-            notice: Sentence::default(),
             serving: self.is_serving(),
             disk_state: if self.lifecycle.has_conflict && !self.env.is_witness() {
                 DiskState::Consistent
@@ -98,10 +97,10 @@ impl<M: Memory> Replica<M> {
             expects_primary: self.ballots.is_candidate() || lease_wait_ns > 0,
             missing_data: missing_data_advice(configs, &self.peers, role),
         };
-        let ailment;
-        (view.health, ailment, view.health_reason) = status.verdict(&view, &facts);
-        view.notice = status.notice(&view, &facts);
-        (view, ailment)
+        let verdict = status.verdict(&view, &facts);
+        (view.health, view.health_reason) = (verdict.health, verdict.reason);
+        let lacks_primary = status.lacks_primary(&view, &facts);
+        (view, verdict, lacks_primary)
     }
 
     /// Brings the view of the previous turn up to date after a [routine](Self::was_turn_routine) one.
@@ -162,17 +161,13 @@ impl<M: Memory> Replica<M> {
     /// The facts for the node's health that [`View`] does not have.
     #[must_use]
     pub fn diagnosis(&self) -> Diagnosis {
-        self.diagnosis_with(self.view_with_ailment().1)
+        self.view_and_diagnosis().1
     }
 
     /// Both snapshots, for the cost of [`Self::diagnosis`].
     #[must_use]
     pub fn view_and_diagnosis(&self) -> (View, Diagnosis) {
-        let (view, ailment) = self.view_with_ailment();
-        (view, self.diagnosis_with(ailment))
-    }
-
-    fn diagnosis_with(&self, ailment: Option<Ailment>) -> Diagnosis {
+        let (view, verdict, lacks_primary) = self.view_with_verdict();
         let entries = self
             .disk
             .log()
@@ -184,8 +179,10 @@ impl<M: Memory> Replica<M> {
         let status = self.status();
         let outsider = |peer: &Peer| Some((peer.node(), status.why_outside(peer)?));
         let lacking = self.volume_changes.lacking().unwrap_or_default();
-        Diagnosis {
-            ailment,
+        let diagnosis = Diagnosis {
+            ailment: verdict.ailment,
+            steps: verdict.steps,
+            lacks_primary,
             outsiders: self.peers.iter().filter_map(outsider).collect(),
             lacking_volumes: lacking.iter().copied().collect(),
             can_succeed_alone: if self.role().may_have_clients() {
@@ -204,6 +201,7 @@ impl<M: Memory> Replica<M> {
             damaged_nodes: damaged.bits(),
             votes: self.votes_view(),
             last_host: self.exemption.view(&self.env, &self.disk, &self.peers),
-        }
+        };
+        (view, diagnosis)
     }
 }

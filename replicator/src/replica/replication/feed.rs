@@ -5,6 +5,7 @@ use crate::env::Env;
 use crate::journal::log::last_common;
 use crate::memory::{Buffer, Memory};
 use crate::meta::config::{ConfigAt, Standing};
+use crate::next_step::Message;
 use crate::replica::common::acks::Acks;
 use crate::replica::common::configs::Configs;
 use crate::replica::common::local::{applied_table, journal_floor};
@@ -137,17 +138,14 @@ impl<M: Memory> Feeder<'_, M> {
         }
     }
 
-    fn explain_exclusion(&self, node: NodeId) -> String {
+    fn explain_exclusion(&self, node: NodeId) -> Message {
         let name = self.env.name(node);
         let connected = self.peers.get(node).and_then(Peer::incarnation);
         match Configs::of(self.disk).entry(self.env, node) {
-            Some(entry) if connected == Some(entry.incarnation) => format!(
-                "{name} was dropped and does not count: run `replctl return {name}` to take it back"
-            ),
-            _ => format!(
-                "{name} is new or was wiped and does not count: `replctl status` has the step \
-                 that admits it"
-            ),
+            Some(entry) if connected == Some(entry.incarnation) => {
+                message!([Return(name)], "{name} was dropped and does not count")
+            }
+            _ => message!([SeeStatus], "{name} is new or was wiped and does not count"),
         }
     }
 

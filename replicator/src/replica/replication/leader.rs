@@ -279,7 +279,7 @@ impl Leader {
         if std::mem::replace(&mut self.had_lease, has_lease) != has_lease {
             self.lease_changed_at = now;
             if self.term.is_established && has_lease {
-                env.info("the lease is valid: serving I/O".into());
+                env.info("the lease is valid: serving I/O");
             } else if self.term.is_established {
                 env.warn(format!(
                     "the lease has expired: a majority cannot be reached, I/O waits{}",
@@ -376,7 +376,7 @@ impl Leader {
             voters.count() >= majority(c.config.voters())
         };
         if configs.in_force().iter().any(is_lost) {
-            env.warn("a majority accepted a newer epoch from another node".into());
+            env.warn("a majority accepted a newer epoch from another node");
             return Some(TermEnd::Lost);
         }
         let grace_ns = 2 * env.config().heartbeat_ns();

@@ -1,13 +1,16 @@
-//! The node's overall health, with a reason that names the problem and the next step.
+//! The node's overall health, with its reason and the remedy.
 
 use std::fmt::Display;
+
+use arrayvec::ArrayVec;
 
 use super::Status;
 use crate::memory::Memory;
 use crate::meta::config::Name;
+use crate::next_step::NextStep::{self, *};
 use crate::replica::common::condition::Condition;
 use crate::replica::common::peer::{Exclusion, Peer};
-use crate::replica::common::text::{WITNESS_RESET, joined};
+use crate::replica::common::text::joined;
 use crate::status::ailment::Ailment;
 use crate::types::*;
 use crate::view::*;
@@ -27,18 +30,44 @@ pub(crate) struct HealthFacts<'a> {
     pub(crate) missing_data: Option<Sentence>,
 }
 
-type Verdict = (Health, Option<Ailment>, Sentence);
+pub(crate) struct Verdict {
+    pub(crate) health: Health,
+    pub(crate) ailment: Option<Ailment>,
+    pub(crate) reason: Sentence,
+    pub(crate) steps: ArrayVec<NextStep, NODES_MAX>,
+}
+
+impl Verdict {
+    fn new(health: Health, ailment: Option<Ailment>, reason: impl Display) -> Self {
+        Self {
+            health,
+            ailment,
+            reason: Sentence::new(reason),
+            steps: ArrayVec::new(),
+        }
+    }
+
+    /// Adds steps, at most one for each node. Several peers may share a step.
+    fn then(mut self, steps: impl IntoIterator<Item = NextStep>) -> Self {
+        for step in steps {
+            if !self.steps.contains(&step) {
+                self.steps.push(step);
+            }
+        }
+        self
+    }
+}
 
 fn ok() -> Verdict {
-    (Health::Ok, None, Sentence::default())
+    Verdict::new(Health::Ok, None, "")
 }
 
 fn degraded(ailment: Ailment, reason: impl Display) -> Verdict {
-    (Health::Degraded, Some(ailment), Sentence::new(reason))
+    Verdict::new(Health::Degraded, Some(ailment), reason)
 }
 
 fn down(ailment: Ailment, reason: impl Display) -> Verdict {
-    (Health::Down, Some(ailment), Sentence::new(reason))
+    Verdict::new(Health::Down, Some(ailment), reason)
 }
 
 macro_rules! sentence {
@@ -52,23 +81,23 @@ impl<M: Memory> Status<'_, M> {
         let is_stopped = facts.failure.is_some() || self.is(Condition::ForeignStores);
         // No resync makes progress without the volumes, so their lack comes before its effects.
         if let Some(volumes) = facts.lacking_volumes.filter(|_| !is_stopped)
-            && (verdict.0 != Health::Down || !view.serving)
+            && (verdict.health != Health::Down || !view.serving)
         {
             let reason = sentence!(
                 "there is no space for volume {}: the config file lacks it, or its disk is too \
                  small; see the repld log",
                 joined(volumes.iter(), ", ")
             );
-            let is_down = verdict.0 == Health::Down;
+            let is_down = verdict.health == Health::Down;
             return if is_down { down } else { degraded }(Ailment::LacksVolumes, reason);
         }
-        if verdict.0 == Health::Down {
+        if verdict.health == Health::Down {
             return verdict;
         }
-        if let Some(reason) = self.other_history_reason() {
-            return degraded(Ailment::OtherHistory, reason);
+        if let Some(verdict) = self.other_history() {
+            return verdict;
         }
-        if verdict.0 == Health::Ok && facts.has_worn_blocks {
+        if verdict.health == Health::Ok && facts.has_worn_blocks {
             return degraded(
                 Ailment::WornBlocks,
                 "repaired blocks of a store go bad again, so reads use the peers' copies; \
@@ -80,13 +109,11 @@ impl<M: Memory> Status<'_, M> {
 
     fn health(&self, view: &View, facts: &HealthFacts<'_>) -> Verdict {
         if let Some(reason) = facts.failure.filter(|_| facts.has_conflict) {
-            return down(
-                Ailment::Conflict,
-                format_args!(
-                    "{reason}, so a voter was restored from an old copy; the disks are sound, and may \
-                 have writes that the Primary lacks: keep them, and see replctl explain conflict"
-                ),
+            let reason = format_args!(
+                "{reason}, so a voter was restored from an old copy; the disks are sound, and may \
+                 have writes that the Primary lacks: keep them"
             );
+            return down(Ailment::Conflict, reason).then([Explain("conflict")]);
         }
         if let Some(reason) = facts.failure {
             return down(Ailment::Failed, reason);
@@ -108,13 +135,7 @@ impl<M: Memory> Status<'_, M> {
                     "Inconsistent: a store has no space for the resync data; free some",
                 )
             } else if self.disk.superblock().uuid == ResourceUuid(0) {
-                down(
-                    Ailment::NotAdmitted,
-                    format_args!(
-                        "Inconsistent: its data is only a seed; {}",
-                        self.join_advice(view)
-                    ),
-                )
+                self.not_admitted(view, "Inconsistent: its data is only a seed")
             } else {
                 down(
                     Ailment::Behind,
@@ -152,14 +173,9 @@ impl<M: Memory> Status<'_, M> {
                 format_args!("no node can be promoted: {needed}"),
             );
         }
+        let me = self.env.name(self.env.me());
         if view.fenced && view.quorum && view.disk_state == DiskState::UpToDate {
-            return degraded(
-                Ailment::Fenced,
-                format_args!(
-                    "this node is fenced: it cannot be promoted until you run repl-fence unfence {}",
-                    self.env.name(self.env.me())
-                ),
-            );
+            return degraded(Ailment::Fenced, "this node is fenced").then([Unfence(me)]);
         }
         match view.disk_state {
             DiskState::UpToDate | DiskState::Diskless if view.quorum => ok(),
@@ -169,16 +185,13 @@ impl<M: Memory> Status<'_, M> {
             ),
             _ if self.was_replaced() => down(
                 Ailment::FormerDisks,
-                "this node does not count: it has the disks from before it was replaced; \
-                 `replctl invalidate` discards them and lets it join",
-            ),
-            _ if view.membership == Membership::Out => down(
-                Ailment::Dropped,
-                format_args!(
-                    "this node does not count: it was dropped; run `replctl return {}` on the Primary",
-                    self.env.name(self.env.me())
-                ),
-            ),
+                "this node does not count: it has the disks from before it was replaced",
+            )
+            .then([Invalidate(me)]),
+            _ if view.membership == Membership::Out => {
+                down(Ailment::Dropped, "this node does not count: it was dropped")
+                    .then([Return(me), On(None)])
+            }
             _ if self.resync.is_some_and(|r| r.full) => degraded(
                 Ailment::NoRoom,
                 "there is no space to stage a resync: free some in data_dir",
@@ -206,19 +219,18 @@ impl<M: Memory> Status<'_, M> {
     }
 
     /// Names the peers of another history, and the way to join them again.
-    fn other_history_reason(&self) -> Option<Sentence> {
+    fn other_history(&self) -> Option<Verdict> {
         let apart = self.peers.names(self.env, Peer::has_other_history);
         let has_data = |p: &Peer| p.has_other_history() && !self.is_witness(p);
         let remedy = if self.is(Condition::Witness) {
-            "run replctl status --all on a data node for the next step"
+            AskDataNode
         } else if self.peers.iter().any(has_data) {
-            "replctl invalidate discards the data of one side; see recovery.md, Rejoin after a \
-             forced promotion"
+            DiscardOneHistory
         } else {
-            WITNESS_RESET
+            ResetWitness
         };
-        (!apart.is_empty())
-            .then(|| sentence!("another history after a forced promotion: {apart}; {remedy}"))
+        let reason = format_args!("another history after a forced promotion: {apart}");
+        (!apart.is_empty()).then(|| degraded(Ailment::OtherHistory, reason).then([remedy]))
     }
 
     fn is_witness(&self, peer: &Peer) -> bool {
@@ -273,20 +285,14 @@ impl<M: Memory> Status<'_, M> {
             !r.fresh && config.is_some_and(|c| c.standing(own).is_none())
         });
         if is_older {
-            return down(
-                Ailment::NotAdmitted,
-                format_args!(
-                    "this node was recreated and has not joined the resource: {}",
-                    self.join_advice(view)
-                ),
+            return self.not_admitted(
+                view,
+                "this node was recreated and has not joined the resource",
             );
         }
         if self.peers.iter().all(|p| p.is_connected()) {
-            degraded(
-                Ailment::NeverPromoted,
-                "freshly created: waiting for the first promotion; run replctl promote on the \
-                 node that is to serve",
-            )
+            let reason = "freshly created: waiting for the first promotion";
+            degraded(Ailment::NeverPromoted, reason).then([PromoteAny])
         } else {
             down(
                 Ailment::NeverPromoted,
@@ -299,15 +305,13 @@ impl<M: Memory> Status<'_, M> {
     }
 
     fn health_of_primary(&self, view: &View) -> Verdict {
+        let peers = || view.peers.iter();
         if !view.quorum && self.configs().is_one_of_two() {
-            return down(
-                Ailment::NoMajority,
-                format_args!(
-                    "the other node cannot be reached{}: I/O waits until it is back; if you are \
-                 certain that it is off, run `replctl confirm-stopped`",
-                    self.peers.disconnected_suffix(self.env)
-                ),
+            let missing = self.peers.disconnected_suffix(self.env);
+            let reason = format_args!(
+                "the other node cannot be reached{missing}: I/O waits until it is back"
             );
+            return down(Ailment::NoMajority, reason).then([ConfirmOtherStopped]);
         }
         if !view.quorum {
             return down(
@@ -319,25 +323,17 @@ impl<M: Memory> Status<'_, M> {
             );
         }
         if view.suspended == Suspended::User {
-            return degraded(
-                Ailment::Held,
-                "writes are held by suspend-io: run replctl resume-io to release them",
-            );
+            return degraded(Ailment::Held, "writes are held by suspend-io").then([ResumeIo]);
         }
-        let peers = || view.peers.iter();
         let outside = joined(peers().filter_map(|p| self.exclusion_reason(p)), "; ");
         if !outside.is_empty() {
-            return degraded(Ailment::Peers, outside);
+            let out = peers().filter(|p| p.membership == Membership::Out);
+            return degraded(Ailment::Peers, outside).then(out.map(|p| self.way_back(p).1));
         }
         let unknown = self.unconfigured_names();
         if !unknown.is_empty() {
-            return degraded(
-                Ailment::Peers,
-                format_args!(
-                    "{unknown} still counts, but is not in the config file: add it again, and run \
-                 `replctl drop` before removing it"
-                ),
-            );
+            let reason = format_args!("{unknown} still counts, but is not in the config file");
+            return degraded(Ailment::Peers, reason).then([DropUnlisted]);
         }
         let lacking = joined(peers().filter_map(|p| self.redundancy_problem(p)), "; ");
         if !lacking.is_empty() {
@@ -346,18 +342,12 @@ impl<M: Memory> Status<'_, M> {
                 format_args!("redundancy is lost: {lacking}"),
             );
         }
-        let fenced = peers().filter(|p| p.fenced).map(|p| {
-            let name = self.env.name(p.node);
-            sentence!(
-                "{name} is fenced: it cannot be promoted until you run repl-fence unfence \
-                 {name}"
-            )
-        });
-        let fenced = joined(fenced, "; ");
-        if fenced.is_empty() {
+        let fenced = || peers().filter(|p| p.fenced).map(|p| self.env.name(p.node));
+        let reason = joined(fenced().map(|name| sentence!("{name} is fenced")), "; ");
+        if reason.is_empty() {
             ok()
         } else {
-            degraded(Ailment::Peers, fenced)
+            degraded(Ailment::Peers, reason).then(fenced().map(Unfence))
         }
     }
 
@@ -388,7 +378,7 @@ impl<M: Memory> Status<'_, M> {
             )),
             Membership::Out => Some(sentence!(
                 "{name} does not count: {}",
-                self.rejoin_advice(peer)
+                self.way_back(peer).0
             )),
         }
     }
@@ -399,42 +389,30 @@ impl<M: Memory> Status<'_, M> {
         config.is_some_and(|at| at.config.nodes.iter().filter(|n| n.counts()).count() == 1)
     }
 
-    /// The steps that readmit a peer which is out of the membership.
-    fn rejoin_advice(&self, peer: &PeerView) -> Sentence {
-        let name = self.env.name(peer.node);
+    /// Why a peer is out of the membership, and the step that readmits it.
+    fn way_back(&self, peer: &PeerView) -> (&'static str, NextStep) {
+        let (name, is_witness) = (self.env.name(peer.node), peer.role == Role::Witness);
         let is_connected = self.peers.report_of(peer.node).is_some();
         match self.why_out(peer.node) {
-            Ailment::FormerDisks if peer.role == Role::Witness => {
-                sentence!("it was removed or replaced; run `replctl replace {name}`")
-            }
-            Ailment::FormerDisks => sentence!(
-                "it has the disks from before it was replaced; `replctl invalidate` on {name} \
-                 discards their data and lets it join"
+            Ailment::FormerDisks if is_witness => ("it was removed or replaced", Replace(name)),
+            Ailment::FormerDisks => (
+                "it has the disks from before it was replaced",
+                Invalidate(name),
             ),
             // As the only other voter, a witness would be needed for every write.
-            Ailment::NotAdmitted
-                if is_connected && peer.role == Role::Witness && self.is_alone() =>
-            {
-                sentence!("first admit any other data node, then run `replctl replace {name}`")
+            Ailment::NotAdmitted if is_connected && is_witness && self.is_alone() => {
+                ("first admit any other data node", Replace(name))
             }
-            Ailment::NotAdmitted if is_connected => {
-                sentence!("it was recreated; run `replctl replace {name}`")
-            }
-            Ailment::NotAdmitted => sentence!(
-                "it is new, or a forced promotion left it out; start it (one old host at a time) \
-                 and run `replctl status --all`"
+            Ailment::NotAdmitted if is_connected => ("it was recreated", Replace(name)),
+            Ailment::NotAdmitted => (
+                "it is new, or a forced promotion left it out; start it (one old host at a time)",
+                SeeAllNodes,
             ),
             // After a forced promotion the order of the steps matters: two old nodes that start
             // together form a majority.
-            Ailment::LeftOut => sentence!(
-                "it has not joined since the forced promotion; see recovery.md, Rejoin after a \
-                 forced promotion"
-            ),
-            _ if is_connected => sentence!("it was dropped; run `replctl return {name}`"),
-            _ => sentence!(
-                "it was dropped; run `replctl return {name}`, or `replctl replace {name}` if it \
-                 has new disks"
-            ),
+            Ailment::LeftOut => ("it has not joined since the forced promotion", Rejoin),
+            _ if is_connected => ("it was dropped", Return(name)),
+            _ => ("it was dropped", ReturnOrReplace(name)),
         }
     }
 
@@ -453,28 +431,20 @@ impl<M: Memory> Status<'_, M> {
         Some(sentence!("{} {what}", self.env.name(peer.node)))
     }
 
-    /// The command that admits this node.
-    fn join_advice(&self, view: &View) -> Sentence {
+    /// The verdict on a node that the Primary has to admit.
+    fn not_admitted(&self, view: &View, reason: &str) -> Verdict {
         let own = self.env.name(self.env.me());
         let primary = view.primary.map(|node| self.env.name(node));
-        let primary = primary.as_ref().map_or("the Primary", |name| name.as_str());
-        sentence!("run `replctl replace {own}` on {primary}")
+        down(Ailment::NotAdmitted, reason).then([Replace(own), On(primary)])
     }
 
-    /// A hint for the operator that does not lower the health.
-    pub(crate) fn notice(&self, view: &View, facts: &HealthFacts<'_>) -> Sentence {
+    /// Whether an operator has to promote a node.
+    pub(crate) fn lacks_primary(&self, view: &View, facts: &HealthFacts<'_>) -> bool {
         // After a forced promotion elsewhere, promoting this node would create a second Primary.
         let has_fork = self.peers.include_other_history();
         let is_sound = !self.is(Condition::Blank) && !self.is(Condition::Damaged);
         let can_promote = view.quorum && is_sound && facts.missing_data.is_none();
-        if can_promote && !has_fork && !facts.expects_primary && self.no_node_is_primary() {
-            Sentence::new(
-                "nobody serves: no node is Primary; run replctl promote on the node that is to \
-                 serve",
-            )
-        } else {
-            Sentence::default()
-        }
+        can_promote && !has_fork && !facts.expects_primary && self.no_node_is_primary()
     }
 
     /// Whether no reachable node is Primary, is being promoted, or still waits for a lease.

@@ -74,17 +74,18 @@ impl VolumeChanges {
         cx.role
             .require_primary(cx.env, cx.conditions, "change volumes")?;
         let text = if is_held {
-            "writes are held by suspend-io: run replctl resume-io first"
+            message!([ResumeIo], "writes are held by suspend-io")
         } else if self.is_changing() || !cx.disk.log().unapplied_volumes().is_empty() {
-            "another volume change is in progress: wait until it ends"
+            "another volume change is in progress: wait until it ends".into()
         } else {
-            let target = edit(cx.disk.volumes()).map_err(|e| AdminError::Failed(e.to_string()))?;
+            let target =
+                edit(cx.disk.volumes()).map_err(|e| AdminError::Failed(message!("{e}")))?;
             if target != *cx.disk.volumes() {
                 other_members(cx)?;
             }
             return Ok(target);
         };
-        Err(AdminError::Failed(text.into()))
+        Err(AdminError::Failed(text))
     }
 
     /// Advances the change. Returns the new table once its record may be appended; the node then
@@ -182,12 +183,11 @@ impl VolumeChanges {
             Some(Change {
                 record: Some(_), ..
             }) => {
-                "this node stopped being Primary: run replctl status on the next Primary to see \
-                 whether the change was made"
+                message!([AskNextPrimary], "this node stopped being Primary")
             }
-            Some(_) => "this node stopped being Primary: nothing is changed",
+            Some(_) => "this node stopped being Primary: nothing is changed".into(),
         };
-        self.finish(cx, Err(AdminError::Failed(text.into())));
+        self.finish(cx, Err(AdminError::Failed(text)));
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
@@ -236,7 +236,7 @@ impl Change {
             }
         }
         match failure {
-            Some((node, error)) => Err(AdminError::Failed(format!(
+            Some((node, error)) => Err(AdminError::Failed(message!(
                 "{}: {error}; nothing is changed on any node",
                 cx.env.name(node)
             ))),
@@ -247,8 +247,8 @@ impl Change {
     fn timeout_error<M: Memory>(&self, cx: &Context<'_, M>) -> AdminError {
         if self.record.is_some() {
             let text = "the change is in the journal but not yet committed and applied: it may \
-                        complete when a majority is reachable; check the sizes with replctl status";
-            return AdminError::NoQuorum(text.into());
+                        complete when a majority is reachable";
+            return AdminError::NoQuorum(message!([FollowProgress], "{text}"));
         }
         let members = other_members(cx).unwrap_or_default();
         let names = |matches: fn(Option<&Asked>) -> bool| {
@@ -263,7 +263,7 @@ impl Change {
         };
         let text = if let Some(names) = names(|asked| asked.is_none()) {
             format!(
-                "timed out waiting for {names} to apply the previous volume change (see replctl \
+                "timed out waiting for {names} to apply the previous volume change (see the \
                  status there)"
             )
         } else if let Some(names) = names(|asked| asked.is_some_and(|a| a.answer.is_none())) {
@@ -271,7 +271,7 @@ impl Change {
         } else {
             "the change timed out".into()
         };
-        AdminError::Failed(format!(
+        AdminError::Failed(message!(
             "{text}; nothing is changed on any node. Zeroing a device can be slow: try a longer \
              --timeout"
         ))
@@ -294,7 +294,7 @@ fn other_members<M: Memory>(cx: &Context<'_, M>) -> Result<Vec<(NodeId, ConnId)>
     if missing.is_empty() {
         return Ok(connected);
     }
-    Err(AdminError::Failed(format!(
+    Err(AdminError::Failed(message!(
         "{} cannot be reached, and a volume change needs all members, so nothing is changed; \
          start it, or drop it",
         missing.join(", ")

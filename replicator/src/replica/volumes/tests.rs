@@ -180,7 +180,7 @@ impl Node {
     fn assert_failed(&self, part: &str) {
         let answers = self.bench.answers();
         assert!(
-            matches!(&answers[..], [Err(AdminError::Failed(text))] if text.contains(part)),
+            matches!(&answers[..], [Err(AdminError::Failed(why))] if why.text.contains(part)),
             "{answers:?}"
         );
         assert!(!self.changes.is_changing());

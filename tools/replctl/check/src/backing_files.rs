@@ -14,6 +14,7 @@ use repl_base::system::host::probe_direct_io;
 use repl_base::ui::explain::Code;
 use repl_base::ui::status::bytes;
 use repl_cluster::admin::Severity;
+use repl_cluster::admin::next_steps::start_error;
 use repl_cluster::admin::problem::Problem;
 use repl_cluster::config::{Config, Node, Volume, WithoutRoom, size};
 use repl_cluster::host::inspect::{Inspection, Kind, inspect};
@@ -550,7 +551,7 @@ fn superblock(config: &Config, node: &Node) -> Outcome {
     let again = "run replctl dump for details";
     let chosen = Disk::open(&path)
         .map_err(|error| error.line())
-        .and_then(|mut disk| read_superblock(&mut disk).map_err(|error| error.to_string()));
+        .and_then(|mut disk| read_superblock(&mut disk).map_err(start_error));
     let superblock = match chosen {
         Ok(chosen) if !chosen.whole => {
             let seen = format!(

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use repl_base::nodes::on_disk::Disk;
 use repl_base::ui::explain::Code;
+use repl_cluster::admin::next_steps::start_error;
 use repl_cluster::admin::problem::Problem;
 use repl_cluster::config::Volume;
 use repl_cluster::node::stores;
@@ -37,12 +38,16 @@ fn check(host: &Host<'_>) -> Option<Outcome> {
     let recovered = match recover(&mut meta, &mut journal, &mut sums, &replica) {
         Ok(recovered) => recovered,
         Err(error @ RecoverError::Label(_)) => {
+            let error = start_error(error);
             let text = format!("{path}: {}{error}", stores::about_journal(config, node));
             return Some(Err(Problem::failure(Code::WrongJournal, text)));
         }
         // An earlier failure, such as a damaged superblock, is the cause.
         Err(_) if host.problems().any(Problem::is_failure) => return None,
-        Err(why) => return Some(Err(Problem::unchecked("the contents of the stores", why))),
+        Err(why) => {
+            let why = start_error(why);
+            return Some(Err(Problem::unchecked("the contents of the stores", why)));
+        }
     };
     // A store that cannot be located or opened is reported with its cause, not as a wrong disk.
     let is_hidden = |name: &str| {

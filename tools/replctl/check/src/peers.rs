@@ -21,12 +21,13 @@ use repl_base::ui::status::bytes;
 use repl_cluster::admin::client::{Client, status_of};
 use repl_cluster::admin::hello::{self, Query};
 use repl_cluster::admin::last_host::LastHost;
+use repl_cluster::admin::next_steps::hello_error;
 use repl_cluster::admin::problem::Problem;
 use repl_cluster::admin::remote::{GreetError, exchange, greet, least_timeout, unreachable};
 use repl_cluster::admin::{Membership, PeerStatus, Severity, Status, feed};
 use repl_cluster::config::{Config, MetricsListen, Node};
 use repl_cluster::host::net::packet_bytes;
-use replicator::wire::hello::{Hello, HelloError};
+use replicator::wire::hello::Hello;
 use replicator::wire::numbers::NodeList;
 use socket2::{Domain, Socket, Type};
 
@@ -164,7 +165,7 @@ fn probe_peer(config: &Config, node: &Node, other: &Node) -> Probe {
     })?;
     let address = stream.socket().peer_addr().unwrap_or(other.address);
     drop(stream);
-    let refused = |error: HelloError| Problem::failure(Code::Refused, error.to_string());
+    let refused = |error| Problem::failure(Code::Refused, hello_error(&error));
     let refusal = Query::Check.obstacle(&answer);
     let answer = Hello {
         to: probe.from,

@@ -3,8 +3,9 @@
 
 use std::sync::mpsc::TryRecvError;
 
+use repl_nbd::exports::REWINDING;
 use replicator::wire::numbers::Numbers;
-use replicator::write_lease::{TakeRefusal, WriterId};
+use replicator::write_lease::WriterId;
 
 use super::*;
 use crate::channel::{Admission, AnswerSender};
@@ -54,7 +55,7 @@ impl Server {
                 let link = Link::new(stream, tls, &leftover, &self.pool);
                 match admission {
                     Admission::Plain { volume, .. } if self.is_rewinding(volume) => {
-                        tracing::info!("refused an NBD client: {}", TakeRefusal::Rewinding);
+                        tracing::info!("refused an NBD client: {REWINDING}");
                     }
                     Admission::Plain { volume, client } => {
                         let serving = self.engine.core.view().serving;
@@ -126,9 +127,7 @@ impl Server {
                 let granted = self.take_lease(volume, taking, deadline, committed);
                 let _ = decision.send(granted);
             }
-            ToData::ServiceDeclared(promotes) => {
-                self.engine.deliver(CoreEvent::Supervised(promotes));
-            }
+            ToData::Wording(word) => self.word = word,
             ToData::ServiceRunFile(path) => self.service_run_file = Some(path),
             ToData::ContinueAlone(is_wanted) => {
                 self.engine.deliver(CoreEvent::ContinueAlone(is_wanted));
@@ -261,7 +260,7 @@ impl Server {
             && let Some((id, _)) = self.volumes.find(&volume)
             && self.is_rewinding(id)
         {
-            return in_use(&TakeRefusal::Rewinding.to_string());
+            return in_use(REWINDING);
         }
         match command {
             AdminCommand::Promote { .. } | AdminCommand::Resume { .. }

@@ -13,6 +13,7 @@ use crate::env::Env;
 use crate::io::{AdminError, AdminResult};
 use crate::memory::Memory;
 use crate::meta::fences::FenceMark;
+use crate::next_step::Message;
 use crate::quorum::{self, NodeReport, epoch_above, newest_config};
 use crate::replica::common::condition::Condition;
 use crate::replica::common::configs::Configs;
@@ -68,7 +69,7 @@ pub(super) enum Next {
 }
 
 impl Next {
-    pub(super) fn retry_without_quorum(text: impl Into<String>) -> Self {
+    pub(super) fn retry_without_quorum(text: impl Into<Message>) -> Self {
         Self::Retry(AdminError::NoQuorum(text.into()), None)
     }
 }
@@ -391,7 +392,8 @@ impl Ballot {
         } else {
             (u64::from(wait_ms) * 1_000_000).min(2 * cx.env.config().lease_ns())
         };
-        Next::Retry(AdminError::NoQuorum(text), Some(self.since.after(wait_ns)))
+        let at = self.since.after(wait_ns);
+        Next::Retry(AdminError::NoQuorum(text.into()), Some(at))
     }
 
     /// Promises an epoch above every known one to this node.
@@ -429,7 +431,7 @@ impl<M: Memory> Context<'_, M> {
         let has_confirmed_vote = self.confirmation.replaces_vote(self.disk, &config.config);
         let committed = Configs::of(self.disk).in_force().first();
         quorum::quorum(config, committed, has_confirmed_vote, nodes).map_err(|text| {
-            AdminError::NoQuorum(text + &shortfall::explain(self, &config.config, nodes))
+            AdminError::NoQuorum(shortfall::explain(self, &config.config, nodes, text))
         })
     }
 

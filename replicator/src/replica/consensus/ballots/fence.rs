@@ -166,7 +166,7 @@ impl Ballot {
         cx.peers.send(cx.env, conn, Frame::Lead { for_ms });
         let name = cx.env.name(node);
         let text = format!("{name} has the newest data, but its promotion has not completed");
-        Next::Retry(AdminError::NoQuorum(text), Some(now))
+        Next::Retry(AdminError::NoQuorum(text.into()), Some(now))
     }
 
     /// Ends the failover once any node other than the fenced one serves. Until then, repeats the

@@ -72,11 +72,8 @@ impl Ballot {
             .map(|(n, _)| *n);
         let other_history = cx.peers.iter().find(|p| p.serves_other_history());
         let alive = serving.or(other_history.map(Peer::node)).map(|node| {
-            let name = cx.env.name(node);
-            AdminError::OtherPrimary(format!(
-                "{name} is Primary and alive: {}",
-                cx.env.advice_to_take_over()
-            ))
+            let (name, me) = (cx.env.name(node), cx.env.name(cx.env.me()));
+            AdminError::OtherPrimary(message!([TakeOver(me)], "{name} is Primary and alive"))
         });
         if let Some(error) = alive.or_else(|| self.leases.living_primary(cx)) {
             return Next::End(Err(error));
@@ -94,7 +91,7 @@ impl Ballot {
             // Asking again before the end shows sooner whether the lease is being renewed.
             let pause_ns = wait_ns.min(cx.env.config().heartbeat_ns());
             let at = cx.env.now().after(pause_ns);
-            return Next::Retry(AdminError::NoQuorum(text), Some(at));
+            return Next::Retry(AdminError::NoQuorum(text.into()), Some(at));
         }
         match check_force(cx) {
             Ok(()) => Next::PromoteThisNode,

@@ -74,7 +74,7 @@ impl LeaseWatch {
         let renewal = self.renewal?;
         let (voter, primary) = (cx.env.name(renewal.voter), cx.env.name(renewal.primary));
         (cx.env.now() < renewal.until.after(slack_ns)).then(|| {
-            AdminError::OtherPrimary(format!(
+            AdminError::OtherPrimary(message!(
                 "{primary} is still Primary: its heartbeats reach {voter}. Repair the network \
                  between this node and {primary}, or stop repld on {primary}"
             ))

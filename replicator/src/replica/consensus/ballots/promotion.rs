@@ -11,6 +11,7 @@ use crate::journal::batch::{self, Header};
 use crate::journal::log::last_common;
 use crate::memory::{Buffer, Memory};
 use crate::meta::config::{ClusterConfig, Standing, majority};
+use crate::next_step::NextStep;
 use crate::quorum::{self, NodeReport, newest_config, newest_log, without_stopped};
 use crate::replica::common::append::records_are_valid;
 use crate::replica::common::condition::{Action, Condition, Conditions};
@@ -28,8 +29,8 @@ pub(crate) const NOMINATION_MS_MAX: u32 = 86_400_000;
 /// The refusal to promote an inconsistent node.
 pub(crate) fn inconsistent_error(conditions: Conditions) -> AdminError {
     let text = if conditions.has(Condition::ForeignStores) {
-        "this node is Inconsistent: a store is not the one that it wrote; run replctl status for \
-         the next step"
+        let text = "this node is Inconsistent: a store is not the one that it wrote";
+        return AdminError::NoData(message!([SeeStatus], "{text}"));
     } else if conditions.has(Condition::Blank) {
         "this node is Inconsistent: it was created with --seed and needs a resync from a Primary. \
          To start a new resource from its stores, create it with --adopt instead of --seed"
@@ -43,9 +44,7 @@ pub(crate) fn inconsistent_error(conditions: Conditions) -> AdminError {
 /// The refusal to promote a fenced node.
 pub(crate) fn fenced_error<M: Memory>(env: &Env<M>) -> AdminError {
     let name = env.name(env.me());
-    AdminError::NoQuorum(format!(
-        "this node is fenced: when it is safe to promote, run repl-fence unfence {name}"
-    ))
+    AdminError::NoQuorum(message!([Unfence(name)], "this node is fenced"))
 }
 
 impl Ballot {
@@ -57,11 +56,9 @@ impl Ballot {
         answers: &[NodeReport],
     ) -> Result<Next, AdminError> {
         if let Some((node, _)) = answers[1..].iter().find(|(_, r)| r.serving) {
-            return Ok(Next::Node(Step::Abort(AdminError::OtherPrimary(format!(
-                "{} is Primary and alive: {}, or fence it",
-                cx.env.name(*node),
-                cx.env.advice_to_take_over()
-            )))));
+            let (name, me) = (cx.env.name(*node), cx.env.name(cx.env.me()));
+            let text = message!([TakeOver(me), OrFence], "{name} is Primary and alive");
+            return Ok(Next::Node(Step::Abort(AdminError::OtherPrimary(text))));
         }
         if let Some(error) = rival_history(cx) {
             return Ok(Next::End(Err(error)));
@@ -253,9 +250,8 @@ impl Ballot {
         } else {
             let (log, at) = (cx.disk.log(), self.adopted);
             let Some(adopted) = log.config_at(at.seq).filter(|_| log.contains(at)) else {
-                let text = "no reachable node has the record of the latest membership change: run \
-                            replctl status --all for the next step";
-                return Err(AdminError::NoData(text.into()));
+                let text = "no reachable node has the record of the latest membership change";
+                return Err(AdminError::NoData(message!([SeeAllNodes], "{text}")));
             };
             quorum::with_returned(&adopted.config, cx.own.incarnation)
                 .or_else(|| reduced_config(cx, &adopted.config, &grants))
@@ -296,10 +292,10 @@ fn rival_history<M: Memory>(cx: &Context<'_, M>) -> Option<AdminError> {
     let rival = cx.peers.iter().find(is_rival)?;
     let name = cx.env.name(rival.node());
     (!cx.role.is_leader()).then(|| {
-        AdminError::OtherPrimary(format!(
+        AdminError::OtherPrimary(message!(
+            [SeeAllNodes],
             "{name} serves the data from before the forced promotion, so two hosts would serve: \
-             replctl status --all has the steps that discard the data here; to keep it instead, \
-             first stop the service and repld on {name}"
+             discard the data here, or keep it and first stop the service and repld on {name}"
         ))
     })
 }
@@ -358,10 +354,11 @@ fn check_win<M: Memory>(cx: &Context<'_, M>, nodes: &[NodeReport]) -> AdminResul
     voters.retain(|(_, r)| !r.fences.of(cx.env.me()).is_fenced() || planted!(FencedIsPromised));
     match cx.check_quorum(&voters) {
         Err(_) if voters.len() < nodes.len() => return Err(fenced_error(cx.env)),
-        Err(AdminError::NoQuorum(text)) => {
-            let advice = missing_data_advice(Configs::of(cx.disk), cx.peers, cx.role);
-            let advice = advice.map_or(String::new(), |advice| format!("; {advice}"));
-            return Err(AdminError::NoQuorum(text + &advice));
+        Err(AdminError::NoQuorum(mut refusal)) => {
+            if let Some(advice) = missing_data_advice(Configs::of(cx.disk), cx.peers, cx.role) {
+                refusal.text += &format!("; {advice}");
+            }
+            return Err(AdminError::NoQuorum(refusal));
         }
         result => result?,
     }
@@ -369,8 +366,9 @@ fn check_win<M: Memory>(cx: &Context<'_, M>, nodes: &[NodeReport]) -> AdminResul
         newest_config(&voters).is_some_and(|c| quorum::may_lead(&c.config, cx.own.incarnation));
     let text = match cx.conditions.obstacle_to(Action::Lead) {
         _ if !may_lead => {
-            "this node is not a member of the resource, so it may lack the newest writes: promote \
-             another node, then run replctl status there to see how this node can join"
+            let text = "this node is not a member of the resource, so it may lack the newest \
+                        writes: promote another node";
+            return Err(AdminError::NoData(message!([SeeAllNodes], "{text}")));
         }
         None => return Ok(()),
         Some(Condition::Inconsistent) => return Err(inconsistent_error(cx.conditions)),
@@ -398,29 +396,28 @@ fn check_first_promotion<M: Memory>(cx: &Context<'_, M>, nodes: &[NodeReport]) -
         .filter(|(_, r)| r.inconsistent)
         .map(|(node, _)| *node);
     let text = if nodes.iter().any(|(_, r)| !r.fresh) {
-        let mut text = "this node is new or was wiped and has no data".into();
+        let mut text = message!("this node is new or was wiped and has no data");
         let with_data = data_nodes().filter(|(_, r)| !r.fresh);
         if let Some((node, _)) = with_data.max_by_key(|(_, r)| r.tail) {
-            let name = env.name(*node);
-            text = format!("{text}: run replctl promote on {name}, which has data");
+            text.steps.push(NextStep::Promote(env.name(*node)));
         }
         text
     } else if nodes.len() < env.nodes().count() {
-        return Err(AdminError::NoQuorum(format!(
+        return Err(AdminError::NoQuorum(message!(
             "the first promotion needs all nodes of the resource; unreachable: {}",
             cx.missing_names(nodes)
         )));
     } else if seeded.clone().next().is_some() {
-        format!(
+        message!(
             "{} was created with --seed, but this is the first promotion: create it with --adopt \
              to start from the data in its stores, or without either option to discard that data",
             env.names(seeded)
         )
     } else if let Some((node, _)) = data_nodes().find(|(_, r)| r.volumes != cx.own.volumes) {
-        format!(
+        message!(
+            [Wipe],
             "{} was created with other volumes or sizes than this node: use the same config file \
-             on all nodes; `replctl create --wipe` then destroys the data in a node's stores and \
-             recreates them",
+             on all nodes",
             env.name(*node)
         )
     } else {
@@ -456,7 +453,7 @@ fn check_fetch<M: Memory>(cx: &Context<'_, M>, nodes: &[NodeReport]) -> AdminRes
     let newest = newest_config(nodes).and_then(|c| newest_log(&c.config, nodes));
     let has_gap = |r: &Report| last_common_with(cx.disk, r).next() < r.journal_floor;
     match newest.filter(|(node, r)| *node != cx.env.me() && has_gap(r)) {
-        Some((node, _)) => Err(AdminError::NoData(format!(
+        Some((node, _)) => Err(AdminError::NoData(message!(
             "this node is Outdated: {} has newer data, and its journal no longer reaches back far \
              enough; promote that node",
             cx.env.name(*node)
@@ -473,7 +470,7 @@ fn check_no_commit_beyond<M: Memory>(cx: &Context<'_, M>, end: Seq) -> AdminResu
         .iter()
         .filter_map(|p| Some((p.node(), p.report()?)));
     match reports.find(|(_, report)| report.committed > end) {
-        Some((node, report)) => Err(AdminError::NoData(format!(
+        Some((node, report)) => Err(AdminError::NoData(message!(
             "only {} has the committed records through {}: another node's disk was rolled back to \
              an older state. Promote that node",
             cx.env.name(node),

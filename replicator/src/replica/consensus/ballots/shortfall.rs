@@ -3,6 +3,7 @@
 use super::Context;
 use crate::memory::Memory;
 use crate::meta::config::{ClusterConfig, Standing, majority};
+use crate::next_step::{Message, NextStep};
 use crate::quorum::{NodeReport, newest_log, other_of_two};
 use crate::replica::common::configs::Configs;
 use crate::replica::common::peers::Peers;
@@ -11,15 +12,15 @@ use crate::replica::common::text::joined;
 use crate::view::Sentence;
 use crate::wire::frame::Report;
 
-/// Why `answers` are no quorum under `config`, and the way out. Each part begins with "; ".
+/// Extends `text` with the reasons why `answers` are no quorum under `config`, and the way out.
 pub(super) fn explain<M: Memory>(
     cx: &Context<'_, M>,
     config: &ClusterConfig,
     answers: &[NodeReport],
-) -> String {
+    mut text: String,
+) -> Message {
     let env = &*cx.env;
     let some_are_missing = answers.len() < env.nodes().count();
-    let mut text = String::new();
     if some_are_missing {
         text += &format!("; missing: {}", cx.missing_names(answers));
     }
@@ -55,45 +56,25 @@ pub(super) fn explain<M: Memory>(
     let members_needed = config.members() + 1 - majority(config.members());
     let is_possible = left().filter(|n| n.voter).count() >= majority(config.voters())
         && left().filter(|n| n.member).count() >= members_needed;
-    text += &confirmation_hint(cx, config);
-    if is_possible {
-        if some_are_missing {
-            text += "; if the missing hosts are gone for good, see `replctl explain hosts-lost`";
-        }
-        return text;
-    }
+    let mut steps = Vec::from_iter(confirmation_step(cx, config));
     let data_nodes = answers
         .iter()
         .filter(|(node, _)| !env.config().is_witness(*node));
-    if let Some((best, _)) = newest_log(config, data_nodes) {
-        let name = env.name(*best);
-        text += &format!(
-            ". Waiting brings no majority. Acknowledged writes that {name} did not receive are \
-             lost if you go on without the old disks of the others. If those disks are gone for \
-             good and no missing node has newer data, run `replctl promote --force` on {name}, \
-             then `replctl replace NODE` there for each new node"
-        );
+    if let Some((best, _)) = newest_log(config, data_nodes).filter(|_| !is_possible) {
+        steps.push(NextStep::Force(env.name(*best)));
+    } else if some_are_missing || !is_possible {
+        steps.push(NextStep::ExplainLostHosts);
     }
-    text + "; see `replctl explain hosts-lost` first"
+    Message { text, steps }
 }
 
-/// Advice on `confirm-stopped` for a cluster of two data nodes. Empty for other clusters.
-fn confirmation_hint<M: Memory>(cx: &Context<'_, M>, config: &ClusterConfig) -> String {
-    let own = cx.own.incarnation;
-    let Some(name) = other_of_two(config, own).map(|other| other.name) else {
-        return String::new();
-    };
-    if cx.confirmation.stopped_partner(config, own).is_some() {
-        format!(
-            "; {name} is confirmed to be off, but may have newer data: start it, or accept the \
-             loss of those writes and run replctl promote --force"
-        )
-    } else {
-        format!(
-            "; if you are certain that {name} is off, run `replctl confirm-stopped {name}` on \
-             this node"
-        )
-    }
+/// The way on without the other of two data nodes. Other clusters have none.
+fn confirmation_step<M: Memory>(cx: &Context<'_, M>, config: &ClusterConfig) -> Option<NextStep> {
+    let name = other_of_two(config, cx.own.incarnation)?.name;
+    let stopped = cx.confirmation.stopped_partner(config, cx.own.incarnation);
+    Some(stopped.map_or(NextStep::ConfirmStopped(name), |_| {
+        NextStep::StartOrForce(name)
+    }))
 }
 
 /// Names the missing members if a majority of votes is reachable, but no node can be promoted

@@ -217,7 +217,7 @@ impl<'a, M: Memory> Planner<'a, M> {
         let can_commit = self.can_commit_under(&next) && most_voters(&next, can_acknowledge);
         (is_above && can_commit).then(|| Change {
             config: next,
-            reason: format!("{name} does not count until replctl replace"),
+            reason: format!("{name} does not count until it is replaced"),
         })
     }
 

@@ -6,7 +6,6 @@ use crate::io::*;
 use crate::memory::Memory;
 use crate::meta::config::{ClusterConfig, Standing};
 use crate::replica::common::peer::{Exclusion, Peer};
-use crate::replica::common::text::WITNESS_RESET;
 use crate::types::*;
 use crate::wire::hello::FEATURE_LEVEL;
 
@@ -37,14 +36,12 @@ impl<M: Memory> Planner<'_, M> {
 
     pub(super) fn goal_of_return(&self, node: NodeId) -> Result<Goal, AdminError> {
         self.check_subject(node)?;
-        let name = self.env.name_or_number(node);
+        let name = self.env.name(node);
         let connected = self.peers.get(node).and_then(Peer::incarnation);
         let text = match self.configs.entry(self.env, node) {
-            None => {
-                format!("{name} is not part of the resource: run `replctl replace` to admit it")
-            }
+            None => message!([Replace(name)], "{name} is not part of the resource"),
             Some(entry) if connected.is_some_and(|i| i != entry.incarnation) => {
-                format!("{name} has new disks: run `replctl replace` to admit it")
+                message!([Replace(name)], "{name} has new disks")
             }
             Some(entry) => return Ok(Goal::In(entry.incarnation)),
         };
@@ -53,47 +50,38 @@ impl<M: Memory> Planner<'_, M> {
 
     pub(super) fn goal_of_replace(&self, node: NodeId) -> Result<Goal, AdminError> {
         self.check_subject(node)?;
-        let (name, entry) = (
-            self.env.name_or_number(node),
-            self.configs.entry(self.env, node),
-        );
+        let (name, entry) = (self.env.name(node), self.configs.entry(self.env, node));
         let is_witness = self.env.config().is_witness(node);
         let has_other_history = self.peers.get(node).is_some_and(Peer::has_other_history);
         let peer = self.peers.get(node);
         let text = match self.peers.report_of(node) {
-            _ if peer.is_some_and(Peer::has_copy) => format!(
+            _ if peer.is_some_and(Peer::has_copy) => message!(
                 "the data nodes still reach two copies of {name}: stop one copy, give all configs \
                  the address of the other one, and try again"
             ),
             None if let Some(why @ (Exclusion::Withheld | Exclusion::Distrusted(_))) =
                 peer.and_then(Peer::exclusion) =>
             {
-                format!("{name} cannot be admitted now: {}", why.reason())
+                let (why, step) = why.reason();
+                message!([step], "{name} cannot be admitted now: {why}")
             }
             None if is_witness && has_other_history => {
-                format!("{name} has another history, so {WITNESS_RESET}")
+                message!([ResetWitness], "{name} has another history")
             }
-            None if is_witness => format!(
-                "{name} is not connected: replctl status --all shows why; correct that and try again"
-            ),
-            None if has_other_history => format!(
-                "{name} has another history, and `replctl invalidate --force` there discards its \
-                 data: copy what you need from it, run that, and try again"
-            ),
-            None => format!(
-                "{name} is not connected: start repld there (after replctl create, if its disks \
-                 are new) and try again"
-            ),
+            None if is_witness => message!([SeeAllNodes], "{name} is not connected"),
+            None if has_other_history => {
+                message!([DiscardPeersHistory], "{name} has another history")
+            }
+            None => message!([StartPeer], "{name} is not connected"),
             Some(report) => match entry.filter(|e| e.incarnation == report.incarnation) {
-                Some(same) if !same.joining && !same.counts() => format!(
-                    "{name} still has the disks that it was dropped with: run `replctl return` \
-                     instead"
+                Some(same) if !same.joining && !same.counts() => message!(
+                    [Return(name)],
+                    "{name} still has the disks that it was dropped with"
                 ),
                 // A witness has no data to lose, and the next config replaces its own.
-                None if !report.fresh && !is_witness => format!(
-                    "{name} is not freshly created: if its data may be discarded, stop repld \
-                     there, run `replctl create --wipe --seed`, start repld and try again"
-                ),
+                None if !report.fresh && !is_witness => {
+                    message!([RecreatePeer], "{name} is not freshly created")
+                }
                 same => {
                     self.check_removal(entry.filter(|_| same.is_none()))?;
                     return Ok(Goal::In(report.incarnation));
@@ -129,7 +117,7 @@ impl<M: Memory> Planner<'_, M> {
         if names.is_empty() {
             return Ok(());
         }
-        Err(AdminError::Failed(format!(
+        Err(AdminError::Failed(message!(
             "{} cannot be reached or runs an older version: upgrade and start it first, or drop it",
             names.join(", ")
         )))
@@ -140,16 +128,13 @@ impl<M: Memory> Planner<'_, M> {
         self.role
             .require_primary(self.env, self.conditions, "change the membership")?;
         let text = if node == self.env.me() {
-            &format!(
-                "this node is Primary: {}, then run the command on the new Primary",
-                self.env.advice_to_step_down()
-            )
+            message!([StepDown, RepeatOnPrimary], "this node is Primary")
         } else if self.peers.get(node).is_none() {
-            "that node is not a peer"
+            "that node is not a peer".into()
         } else {
             return Ok(());
         };
-        Err(AdminError::Failed(text.into()))
+        Err(AdminError::Failed(text))
     }
 
     /// Checks that there is a majority now, and that there would be one without `entry`.
@@ -167,7 +152,7 @@ impl<M: Memory> Planner<'_, M> {
         if self.configs.reaches_voters(self.peers, config) && self.can_commit_under(&next) {
             return Ok(());
         }
-        Err(AdminError::NoQuorum(format!(
+        Err(AdminError::NoQuorum(message!(
             "without that node there would be no majority: {members} data nodes and {voters} \
              voters would be left, and too few of them are connected and up to date"
         )))
@@ -230,7 +215,7 @@ impl<M: Memory> Planner<'_, M> {
             (Goal::Out, None) => return Ok(None),
             (Goal::Out, Some(e)) => (
                 dropped(*e),
-                format!("{name} is dropped until replctl return"),
+                format!("{name} is dropped until an operator returns it"),
             ),
             (Goal::In(incarnation), Some(e)) if e.incarnation == incarnation => return Ok(None),
             (Goal::In(incarnation), _) => {
@@ -290,23 +275,23 @@ impl<M: Memory> Planner<'_, M> {
         let name = self.env.name_or_number(request.node);
         let is_connected = self.peers.conn_to(request.node).is_some();
         match request.goal {
-            Goal::Out if self.has_lease => AdminError::Failed(format!(
-                "{name} is not dropped yet: the change is waiting for a majority; follow it with \
-                 replctl status"
+            Goal::Out if self.has_lease => AdminError::Failed(message!(
+                [FollowProgress],
+                "{name} is not dropped yet: the change is waiting for a majority"
             )),
-            Goal::In(_) if self.has_lease && !is_connected => AdminError::Failed(format!(
+            Goal::In(_) if self.has_lease && !is_connected => AdminError::Failed(message!(
                 "{name} does not count yet, because it is not connected: start it. It \
                  joins automatically when it has caught up"
             )),
-            Goal::In(_) if self.has_lease => AdminError::Failed(format!(
-                "{name} does not count yet: it joins automatically when it has caught up; follow \
-                 it with replctl status"
+            Goal::In(_) if self.has_lease => AdminError::Failed(message!(
+                [FollowProgress],
+                "{name} does not count yet: it joins automatically when it has caught up"
             )),
             _ => {
                 let absent = self.peers.iter().filter(|p| !p.is_connected());
                 let absent =
                     absent.map(|p| format!("; {} is not connected", self.env.name(p.node())));
-                AdminError::NoQuorum(format!(
+                AdminError::NoQuorum(message!(
                     "timed out waiting for a majority: the change is not committed, but may still \
                      be when the nodes return{}",
                     absent.collect::<String>()

@@ -147,7 +147,7 @@ impl Resync {
         let Some(transfer) = self.transfer.take() else {
             return;
         };
-        cx.env.info("the resync is complete".into());
+        cx.env.info("the resync is complete");
         cx.disk
             .clear_stage(NO_TRANSFER, &transfer.sizes(), Version::default());
         if let Some(conn) = transfer.next_source {
@@ -229,7 +229,7 @@ impl Transfer {
         if self.is_direct() {
             let text = "a store has no space for the resync data: free some; retrying every few \
                         seconds";
-            return env.error(text.into());
+            return env.error(text);
         }
         let until = if self.is_in_place {
             "is Inconsistent (its volumes differ from the Primary's, so the resync cannot write \

@@ -382,9 +382,9 @@ impl Check {
         for block in bad.into_iter().filter(|_| ask.read && !ask.repair) {
             if findings.count_one() {
                 let name = volume_name(cx.disk, ask.volume);
-                cx.env.error(format!(
-                    "verify: block {block} of volume {name} is bad (unreadable, or wrong \
-                     checksum); run replctl verify --repair"
+                cx.env.error(message!(
+                    [Repair],
+                    "verify: block {block} of volume {name} is bad (unreadable, or wrong checksum)"
                 ));
             }
         }

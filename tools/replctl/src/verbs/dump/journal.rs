@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use repl_base::Failure;
+use repl_cluster::admin::next_steps::start_error;
 use replicator::journal::batch::labels::{bookmark_of, time_of};
 use replicator::journal::batch::{self, BATCH_BLOCKS_MAX, BatchFault, Header, Kind};
 use replicator::journal::log::INFLIGHT_BLOCKS_MAX;
@@ -94,7 +95,7 @@ pub(super) fn dump(
     let mut block = [0; BLOCK_BYTES];
     let label = disk.read(0, &mut block).map_err(describe_read_error);
     let label = label.and_then(|()| match superblock {
-        Some(superblock) => label::check(superblock, &block).map_err(|error| error.to_string()),
+        Some(superblock) => label::check(superblock, &block).map_err(start_error),
         None => Ok(()),
     });
     match label {

@@ -1,6 +1,7 @@
 //! Dumps the metadata file: the state of each superblock copy, and the chosen superblock.
 
 use repl_base::Failure;
+use repl_cluster::admin::next_steps::start_error;
 use replicator::meta::config::ConfigAt;
 use replicator::meta::superblock::{
     COPIES, META_BYTES, MetaError, Superblock, choose, copy_offset,
@@ -67,7 +68,7 @@ pub(super) fn dump(disk: &mut Disk, out: &mut Out) -> Result<Option<Superblock>,
                      version {}",
                     newest.version
                 ),
-                _ => error.to_string(),
+                _ => start_error(error),
             };
             out.damage(&path, 0, text)?;
             newest
