@@ -89,6 +89,7 @@ impl Diagnosis {
             can_return: core.can_return,
             last_host: Some(LastHost::new(core.last_host)),
             has_actions: true,
+            lacks_primary: core.lacks_primary,
             ..Self::default()
         }
     }

@@ -295,7 +295,10 @@ mod tests {
         status.notice = "expires".into();
         status.diagnosis.as_mut().unwrap().lacks_primary = true;
         let worn = Status::merge(status.clone(), vec![finding(Severity::Degraded, "worn")]);
-        assert_eq!(worn.notice, format!("{NO_PRIMARY}; expires"));
+        assert_eq!(
+            worn.notice,
+            "nobody serves: no node is Primary; run replctl promote on the node that is to serve; expires"
+        );
         let moving = Problem::warning(Code::DrbdMove, "switched");
         assert_eq!(Status::merge(status, vec![moving]).notice, "expires");
     }

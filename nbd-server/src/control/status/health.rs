@@ -104,7 +104,6 @@ impl StatusBuilder {
         {
             codes.set_ailment(Ailment::Other);
         }
-        codes.lacks_primary = !snapshot.view.notice.is_empty();
         report.diagnosis = Some(codes);
         Status::merge(report, findings)
     }

@@ -63,10 +63,7 @@ impl Scene {
 
     pub(super) fn finds(&mut self, name: &str, finding: Problem) {
         let report = self.report(name);
-        *report = Status {
-            diagnosis: report.diagnosis.clone(),
-            ..Status::merge(report.clone(), vec![finding])
-        };
+        *report = Status::merge(report.clone(), vec![finding]);
     }
 
     /// Every command that the verdict advises, as `HOST# COMMAND`, with `!` before a risky one.
