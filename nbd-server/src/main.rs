@@ -23,7 +23,7 @@ use repl_cluster::host;
 use repl_cluster::host::lock::{self, DataDirLock};
 use repl_cluster::host::shell::quoted;
 use repl_cluster::manager::node::software::helper;
-use repl_cluster::node::args::{Args, usage_text};
+use repl_cluster::node::args::{Args, command, usage_line};
 use repl_cluster::node::listen::Listeners;
 use repl_cluster::node::sandbox::inside::likely_cause;
 use repl_cluster::node::{mounts, running, stores};
@@ -79,10 +79,10 @@ fn main() -> ExitCode {
     if is_standby {
         words.remove(1);
     }
-    let args = match Args::try_parse_from(words) {
+    let args = match Args::try_parse_from(&words) {
         Ok(args) => args,
         Err(error) if error.use_stderr() => {
-            eprintln!("repld: {}; see repld --help", usage_text(&error));
+            eprintln!("repld: {}", usage_line(&command(), &words, &error));
             return ExitCode::from(2);
         }
         Err(help) => {

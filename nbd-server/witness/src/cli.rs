@@ -11,7 +11,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
 use repl_cluster::host::durable;
-use repl_cluster::node::args::usage_text;
+use repl_cluster::node::args::usage_line;
 use repl_cluster::witness::enrolment::{BYTES_MAX, Enrolment};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::signal::unix::{SignalKind, signal};
@@ -141,10 +141,11 @@ pub fn command() -> clap::Command {
 /// Runs `repl-witness` with the arguments of this process.
 #[must_use]
 pub fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
+    let args = Vec::from_iter(std::env::args_os());
+    let cli = match Cli::try_parse_from(&args) {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() => {
-            eprintln!("{PROGRAM}: {}; see {PROGRAM} --help", usage_text(&error));
+            eprintln!("{PROGRAM}: {}", usage_line(&command(), &args, &error));
             return ExitCode::from(2);
         }
         Err(help) => {

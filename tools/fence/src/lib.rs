@@ -23,12 +23,13 @@ use repl_base::nodes::in_use::{self, Renamed};
 use repl_base::nodes::send::report_in;
 use repl_base::system::host::host_name;
 use repl_base::system::programs::poll;
-use repl_base::ui::help::{seconds, usage_text};
+use repl_base::ui::help::seconds;
 use repl_base::ui::output::{self, print};
 use repl_cluster::admin::client::{Client, ClientError};
 use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::admin::{Membership, Role, Status};
 use repl_cluster::config::{Config, DEFAULT_FILE, Node};
+use repl_cluster::node::args::usage_line;
 
 /// The exit code for a verified result.
 const VERIFIED: u8 = 0;
@@ -139,9 +140,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     let cli = match repl_base::ui::help::parse::<Cli>(command(), &args) {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() => {
-            let hint = "no verb is given; run repl-fence VERB, for example repl-fence status";
-            let text = usage_text(&error, hint);
-            eprintln!("repl-fence: {text}; see repl-fence --help");
+            eprintln!("repl-fence: {}", usage_line(&command(), &args, &error));
             return USAGE;
         }
         Err(help) => return repl_base::ui::help::show(&help).map_or(NOT_VERIFIED, |()| VERIFIED),

@@ -30,12 +30,12 @@ use repl_base::nodes::ssh::is_caller_brief;
 use repl_base::system::host::host_name;
 use repl_base::ui::bar::{Waiting, Watcher};
 use repl_base::ui::explain;
-use repl_base::ui::help::usage_text;
 use repl_base::ui::output::{is_brief, print, set_brief};
 use repl_cluster::admin::ExitCode;
 use repl_cluster::admin::client::{Client, status_of};
 use repl_cluster::admin::protocol::Request;
 use repl_cluster::config::{Config, DEFAULT_FILE, Node};
+use repl_cluster::node::args::usage_line;
 use repl_failover as failover;
 use repl_service_check as check;
 use repl_volume::attach;
@@ -88,9 +88,8 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
             if args.len() == 1 {
                 let _ = print(&help::main_path(&command()));
             }
-            let hint = "no verb is given; run replctl VERB, for example replctl status";
-            let text =
-                suggest::suggestion(&args, &error).unwrap_or_else(|| usage_text(&error, hint));
+            let text = suggest::suggestion(&args, &error)
+                .unwrap_or_else(|| usage_line(&command(), &args, &error));
             let failure = Failure::Usage(text);
             eprintln!("replctl: {}", failure.line());
             return failure.exit_code().into();

@@ -154,6 +154,41 @@ fn usage_errors_exit_with_2() {
 }
 
 #[test]
+fn an_error_names_a_help_only_if_that_has_the_answer() {
+    for (line, help, answer) in [
+        ("frobnicate", "replctl", "promote"),
+        ("status --jsno", "replctl status", "--json"),
+        (
+            "--node a certs roll --end",
+            "replctl certs roll",
+            "--finish",
+        ),
+        ("drbd", "replctl drbd", "switch-back"),
+    ] {
+        let pointer = format!("; see {help} --help\n");
+        refused(&Vec::from_iter(line.split(' ')), 2, &[&pointer]);
+        let words = Vec::from_iter(help.split(' ').skip(1).chain(["--help"]));
+        let text = String::from_utf8(replctl(&words).stdout).unwrap();
+        assert!(text.contains(answer), "{text}");
+    }
+    let dir = TempDir::new().unwrap();
+    let config = write_config(dir.path());
+    for line in [
+        "primary",
+        "return a",
+        "promote --force",
+        "certs join x",
+        "events --since x",
+    ] {
+        let words = ["--config", &config, "--node", "a"].into_iter();
+        let output = replctl(&Vec::from_iter(words.chain(line.split(' '))));
+        let text = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(2), "{text}");
+        assert!(!text.contains("--help"), "{text}");
+    }
+}
+
+#[test]
 fn verbs_exit_with_3_without_repld() {
     let dir = TempDir::new().unwrap();
     let config = write_config(dir.path());
@@ -399,25 +434,25 @@ fn verbs_of_other_programs_lead_to_the_right_one() {
     let dir = TempDir::new().unwrap();
     let config = write_config(dir.path());
     for (args, command) in [
-        (&["primary"][..], "run replctl promote;"),
-        (&["primary", "pbx"], "run replctl promote;"),
-        (&["primary", "--force"], "run replctl promote --force;"),
+        (&["primary"][..], "run replctl promote\n"),
+        (&["primary", "pbx"], "run replctl promote\n"),
+        (&["primary", "--force"], "run replctl promote --force\n"),
         (
             &["--node", "a", "secondary"],
-            "run replctl --node a demote;",
+            "run replctl --node a demote\n",
         ),
-        (&["up"], "run systemctl start repld@pbx;"),
-        (&["down", "office"], "run systemctl stop repld@office;"),
+        (&["up"], "run systemctl start repld@pbx\n"),
+        (&["down", "office"], "run systemctl stop repld@office\n"),
         (
             &["--config", "/etc/replicator/office.toml", "up"],
-            "run systemctl start repld@office;",
+            "run systemctl start repld@office\n",
         ),
         (
             &["map", "db", "/dev/nbd0"],
-            "run replctl attach db /dev/nbd0;",
+            "run replctl attach db /dev/nbd0\n",
         ),
-        (&["map"], "run replctl attach VOLUME DEVICE;"),
-        (&["mount"], "run replctl attach VOLUME DEVICE;"),
+        (&["map"], "run replctl attach VOLUME DEVICE\n"),
+        (&["mount"], "run replctl attach VOLUME DEVICE\n"),
         (&["restore", "b.img"], "nbdcopy --flush b.img URI"),
     ] {
         refused(args, 2, &["there is no verb", command]);

@@ -1,7 +1,9 @@
 //! The command line of `repld`.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
+use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 
 use crate::config::{Character, DEFAULT_FILE};
@@ -43,9 +45,32 @@ pub fn command() -> clap::Command {
     Args::command()
 }
 
-/// Formats a clap error as one line, without the usage text.
+/// Formats a clap error as one line. If a verb or an option is unknown or missing, the line names
+/// the help that lists them.
 #[must_use]
-pub fn usage_text(error: &clap::Error) -> String {
+pub fn usage_line(program: &clap::Command, args: &[OsString], error: &clap::Error) -> String {
+    let (mut command, mut path) = (program, program.get_name().to_owned());
+    for word in args.iter().skip(1) {
+        if let Some(verb) = command.find_subcommand(word) {
+            path = format!("{path} {}", verb.get_name());
+            command = verb;
+        }
+    }
+    match error.kind() {
+        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand => {
+            format!("no verb is given; see {path} --help")
+        }
+        ErrorKind::InvalidSubcommand
+        | ErrorKind::UnknownArgument
+        | ErrorKind::MissingRequiredArgument => {
+            format!("{}; see {path} --help", usage_text(error))
+        }
+        _ => usage_text(error),
+    }
+}
+
+/// Formats a clap error as one line, without the usage text.
+fn usage_text(error: &clap::Error) -> String {
     let text = error.render().to_string();
     let lines = text.lines().map(str::trim).take_while(|line| {
         !line.starts_with("Usage:") && !line.starts_with("For more information")

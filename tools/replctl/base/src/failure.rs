@@ -30,8 +30,8 @@ macro_rules! bail {
 /// The reason why a verb failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// The command line is invalid.
-    #[error("{0}; see replctl --help")]
+    /// The command line is invalid. The text has the remedy.
+    #[error("{0}")]
     Usage(String),
     /// The config file cannot be read or is invalid.
     #[error(transparent)]

@@ -142,7 +142,9 @@ impl Job<'_> {
                 .iter()
                 .find(|name| catalogue.volumes.find(name).is_none())
         {
-            return Err(usage!("there is no volume {name:?} to mount"));
+            return Err(usage!(
+                "there is no volume {name:?} to mount: replctl status --verbose lists the volumes"
+            ));
         }
         check_method(self.method).map(drop)
     }

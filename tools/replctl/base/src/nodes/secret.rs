@@ -431,7 +431,9 @@ fn read_keys(node: &Node, typed: Option<&str>) -> Result<Keys, Failure> {
             Ok(mut secrets) => return Ok(Keys::Secret(secrets.swap_remove(0))),
         }
     }
-    Err(usage!("no secret was given"))
+    Err(usage!(
+        "no secret was given: paste it, or pass its file on stdin"
+    ))
 }
 
 fn read_secret(node: &Node, typed: &str) -> Result<Secret, Failure> {

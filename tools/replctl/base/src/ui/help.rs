@@ -66,14 +66,6 @@ pub fn parse<T: FromArgMatches>(command: Command, args: &[OsString]) -> Result<T
     T::from_arg_matches(&command.try_get_matches_from(args)?)
 }
 
-/// Returns clap's error as one line without the usage text, or `hint` if the verb is missing.
-pub fn usage_text(error: &clap::Error, hint: &str) -> String {
-    if error.kind() == clap::error::ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
-        return hint.to_owned();
-    }
-    repl_cluster::node::args::usage_text(error)
-}
-
 /// Parses an option in seconds, up to a day.
 pub fn seconds(least: u64) -> RangedU64ValueParser {
     clap::value_parser!(u64).range(least..=86_400)

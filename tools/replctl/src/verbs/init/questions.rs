@@ -89,8 +89,7 @@ impl<I: BufRead, O: Write> Questions<I, O> {
             };
             match validate(answer) {
                 Ok(()) => return Ok(answer.to_owned()),
-                Err(Failure::Usage(why)) => writeln!(self.output, "  {why}").map_err(failed)?,
-                Err(other) => writeln!(self.output, "  {other}").map_err(failed)?,
+                Err(why) => writeln!(self.output, "  {why}").map_err(failed)?,
             }
         }
     }
