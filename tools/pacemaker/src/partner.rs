@@ -179,7 +179,8 @@ impl<'a> Pair<'a> {
             true => "--fence",
             false => "--reboot",
         };
-        start_detached(Command::new("stonith_admin").args(["--tag", "replicator", action, &target]))
+        // With --tag, Pacemaker 2.1 records the client as "(null).TAG".
+        start_detached(Command::new("stonith_admin").args([action, &target]))
     }
 }
 
