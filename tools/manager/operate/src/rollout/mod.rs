@@ -68,6 +68,10 @@ impl Procedure for Rollout<'_> {
     fn lists_steps(&self) -> bool {
         !self.request.is_brief
     }
+
+    fn unchecked_hosts(&self) -> Vec<String> {
+        self.facts.unreached.keys().cloned().collect()
+    }
 }
 
 /// Carries the request out on all hosts. Fails unless each of them has the config in the end.

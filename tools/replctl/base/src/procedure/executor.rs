@@ -27,6 +27,11 @@ pub trait Procedure {
     fn lists_steps(&self) -> bool {
         true
     }
+
+    /// Returns the hosts that the newest plan could not check.
+    fn unchecked_hosts(&self) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// The operator, the signals and the rescue of one run.
@@ -73,8 +78,12 @@ pub fn run<P: Procedure>(
     let list = plan.list();
     match consent {
         Consent::DryRun if !list.is_empty() => {
+            let checks = match procedure.unchecked_hosts().join(" and ").as_str() {
+                "" => "All checks pass".to_owned(),
+                hosts => format!("No check has run on {hosts}"),
+            };
             runtime.say(&format!(
-                "All checks pass. Nothing was changed. The steps would be:{list}"
+                "{checks}. Nothing was changed. The steps would be:{list}"
             ));
             for risk in &plan.risks {
                 runtime.say(&format!("needs confirmation: {risk}"));

@@ -21,6 +21,7 @@ struct Bench {
     failing: &'static [&'static str],
     signal_after: &'static str,
     state: &'static str,
+    unchecked: Vec<String>,
 }
 
 impl Bench {
@@ -51,6 +52,10 @@ impl Bench {
 
 impl Procedure for &Bench {
     type Step = &'static str;
+
+    fn unchecked_hosts(&self) -> Vec<String> {
+        self.unchecked.clone()
+    }
 
     fn plan(&mut self) -> Result<Plan<Self::Step>, Failure> {
         let mut plans = self.plans.borrow_mut();
@@ -136,6 +141,18 @@ fn a_dry_run_shows_the_plan_and_changes_nothing() {
     assert_eq!(
         Bench::new(&[Plan::new(vec!["sync"], "Done")], &[]).run(true, false),
         "Done"
+    );
+}
+
+#[test]
+fn a_dry_run_names_the_hosts_that_it_could_not_check() {
+    let bench = Bench {
+        unchecked: vec!["b".into(), "c".into()],
+        ..Bench::new(&[Plan::new(vec!["copy"], "")], &[])
+    };
+    assert_eq!(
+        bench.run(true, false),
+        "No check has run on b and c. Nothing was changed. The steps would be:\n  1. copy"
     );
 }
 
