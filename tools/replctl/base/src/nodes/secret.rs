@@ -13,6 +13,7 @@ use repl_cluster::tls::secret::{Secret, SecretError};
 use crate::Failure;
 use crate::nodes::private_files::write_text;
 use crate::nodes::queries::ask_each;
+use crate::nodes::witness_secret::ROLL_IS_FINISHED;
 use crate::nodes::{enrolment, witness_secret};
 use crate::ui::hidden::Hidden;
 use crate::ui::output::print;
@@ -216,6 +217,9 @@ pub fn roll(
         return witness_secret::roll(config, node, own, &read_secret(node, typed)?, adjust);
     }
     let (newest, replctl) = (add(config, node, typed, adjust)?, replctl(config));
+    if has_only_one(config, node)? {
+        return print(ROLL_IS_FINISHED).map(drop);
+    }
     print(&format!(
         "This host now accepts both the old and the new secret. {}\n\
          Create new certificates for NBD clients with `{replctl} certs client NAME`. Then run on \
@@ -229,6 +233,12 @@ pub fn roll(
         }
     ))
     .map(drop)
+}
+
+/// Whether this data host accepts just one secret.
+pub fn has_only_one(config: &Config, node: &Node) -> Result<bool, Failure> {
+    let all = secrets(config, node).map_err(failed)?;
+    Ok(all.is_some_and(|all| all.len() == 1))
 }
 
 /// Makes this host accept a second secret, unless it has one already. Returns that secret.

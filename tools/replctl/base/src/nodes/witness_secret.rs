@@ -91,6 +91,10 @@ fn present(config: &Config, node: &Node) -> Result<Vec<Issued>, Failure> {
     secrets.iter().map(|secret| of(secret, node)).collect()
 }
 
+/// The answer to `certs roll` with the only secret that the host has.
+pub(super) const ROLL_IS_FINISHED: &str =
+    "This host accepts only this secret: there is nothing to replace.\n";
+
 /// Makes the witness accept the authority of a second secret.
 pub(super) fn roll(
     config: &Config,
@@ -105,6 +109,9 @@ pub(super) fn roll(
         write_text(config, node, &Issued::text(&all), true)?;
     }
     adjust()?;
+    if all.len() == 1 {
+        return print(ROLL_IS_FINISHED).map(drop);
+    }
     print(&format!(
         "This witness now accepts both the old and the new secret, and stores neither. Once all hosts \
          do, run on every host:\n\n  {replctl} certs roll --finish\n"

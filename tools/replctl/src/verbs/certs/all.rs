@@ -1,7 +1,7 @@
 //! `replctl certs roll --all`: repeats a step of this host on the others, over the admin's ssh.
 
 use repl_base::Failure;
-use repl_base::nodes::secret::to_paste;
+use repl_base::nodes::secret::{has_only_one, to_paste};
 use repl_base::nodes::ssh::{self, Login};
 use repl_base::nodes::witness_secret;
 use repl_base::ui::output::{print, say};
@@ -24,8 +24,12 @@ pub(super) fn roll(config: &Config, me: &Node, secret: &Secret) -> Result<(), Fa
         login.run(&words, secret.text().as_bytes()).map(drop)
     })?;
     let replctl = replctl(config);
+    let accepted = match has_only_one(config, me)? {
+        true => "this secret, and this host accepts no other",
+        false => "both the old and the new secret",
+    };
     print(&format!(
-        "All hosts now accept both the old and the new secret. Create new certificates for NBD \
+        "All hosts now accept {accepted}. Create new certificates for NBD \
          clients with `{replctl} certs client NAME`. Then run:\n\n  {replctl} certs roll --finish --all\n"
     ))
     .map(drop)

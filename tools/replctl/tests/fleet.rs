@@ -1,0 +1,35 @@
+//! Tests of the behaviour that config management needs, without a running `repld`.
+
+use std::process::Command;
+
+use repl_testing::{Site, assert_contains};
+
+/// Runs `replctl`, checks its exit code, and returns its stdout followed by its stderr.
+#[track_caller]
+fn replctl(code: i32, line: &str) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_replctl"));
+    let output = command.args(line.split(' ')).output().expect("it runs");
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
+    assert_eq!(output.status.code(), Some(code), "{line}: {text}");
+    text
+}
+
+/// Returns the options that select the site's first node.
+fn options(site: &Site) -> String {
+    format!("--config {} --node pbx-a", site.config.file.display())
+}
+
+#[test]
+fn a_roll_after_its_finish_does_not_claim_two_secrets() {
+    let site = Site::new("a");
+    site.save_config();
+    let certs = |words: &str| replctl(0, &format!("{} certs {words}", options(&site)));
+    certs("new");
+    certs("roll");
+    let file = std::fs::read_to_string(site.path("pbx.secret")).unwrap();
+    let roll = format!("roll {}", file.lines().last().unwrap());
+    assert_contains(&certs(&roll), &["accepts both"]);
+    certs("roll --finish");
+    assert_contains(&certs(&roll), &["accepts only this secret"]);
+    assert_contains(&certs(&format!("{roll} --all")), &["accepts no other"]);
+}
