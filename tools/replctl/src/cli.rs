@@ -149,6 +149,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
                 confirm::loss,
             );
         }
+        Verb::Certs(args) if args.only_prints_secret() => {
+            return repl_base::nodes::secret::print_new();
+        }
         Verb::Detach(args) => return attach::detach(&args),
         Verb::DetachForAgent => {
             let name = cli.node.map_or_else(host_name, Ok)?;

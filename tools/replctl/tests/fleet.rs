@@ -33,3 +33,19 @@ fn a_roll_after_its_finish_does_not_claim_two_secrets() {
     assert_contains(&certs(&roll), &["accepts only this secret"]);
     assert_contains(&certs(&format!("{roll} --all")), &["accepts no other"]);
 }
+
+#[test]
+fn a_secret_is_made_without_a_config_and_serves_as_its_file() {
+    let site = Site::new("a");
+    let new = || replctl(0, &format!("{} certs new --print", options(&site)));
+    let secret = new();
+    assert_ne!(secret, new());
+    assert_eq!(site.names_in(""), ["a"]);
+    std::fs::write(site.path("pbx.secret"), &secret).unwrap();
+    site.save_config();
+    let joined = replctl(
+        0,
+        &format!("{} certs join {}", options(&site), secret.trim()),
+    );
+    assert_contains(&joined, &["already contains this secret"]);
+}

@@ -102,6 +102,11 @@ pub fn choose(config: &Config, node: &Node, typed: Option<&str>) -> Result<Chose
     }
 }
 
+/// Prints a new secret. The output is also valid as a secret's file.
+pub fn print_new() -> Result<(), Failure> {
+    print(&format!("{}\n", generate()?.text())).map(drop)
+}
+
 pub fn new(
     config: &Config,
     node: &Node,

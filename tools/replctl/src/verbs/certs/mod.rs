@@ -21,6 +21,10 @@ pub(crate) struct CertsArgs {
 }
 
 impl CertsArgs {
+    pub(crate) fn only_prints_secret(&self) -> bool {
+        matches!(self.verb, Some(Verb::New { print: true }))
+    }
+
     pub(crate) fn is_roll(&self) -> bool {
         matches!(self.verb, Some(Verb::Roll { .. }))
     }
@@ -40,7 +44,11 @@ enum Verb {
     ///
     /// Prints the command to run on the other hosts. If the secret exists, it only prints that
     /// command again.
-    New,
+    New {
+        /// Only print a new secret, for config management; needs no config, and writes nothing
+        #[arg(long)]
+        print: bool,
+    },
     /// Install the cluster's secret on this host
     ///
     /// A running repld loads it at once.
@@ -125,7 +133,7 @@ pub(crate) fn certs(
 ) -> Result<(), Failure> {
     match args.verb {
         None => show::show(config, node),
-        Some(Verb::New) => secret::new(config, node, adjust),
+        Some(Verb::New { .. }) => secret::new(config, node, adjust),
         Some(Verb::Join { secret, force }) => {
             secret::join(config, node, secret.as_deref(), force, adjust)
         }
