@@ -439,7 +439,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             grow,
             timeout,
         } => {
-            let size = size_of(&size)?;
+            let size = storage::new_size(config, &volume, size.as_deref())?;
             if force {
                 lost_points::warn_of_cut(config, node, &volume, size);
                 confirm::volume(&volume, "loses all data beyond its new size, on all nodes")?;
@@ -500,11 +500,6 @@ fn run(cli: Cli) -> Result<(), Failure> {
         | Verb::Hold(_)
         | Verb::Ocf(_) => Ok(()),
     }
-}
-
-/// Parses a size in the config file's notation.
-fn size_of(text: &str) -> Result<u64, Failure> {
-    repl_cluster::config::size::parse(text).map_err(|why| usage!("{why}"))
 }
 
 fn known_peer(config: &Config, node: &Node, name: String) -> Result<String, Failure> {

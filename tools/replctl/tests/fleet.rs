@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use repl_cluster::admin::protocol::Request;
 use repl_testing::{Site, assert_contains};
 
 /// Runs `replctl`, checks its exit code, and returns its stdout followed by its stderr.
@@ -48,4 +49,21 @@ fn a_secret_is_made_without_a_config_and_serves_as_its_file() {
         &format!("{} certs join {}", options(&site), secret.trim()),
     );
     assert_contains(&joined, &["already contains this secret"]);
+}
+
+#[test]
+fn resize_asks_for_no_size_that_the_config_has() {
+    let site = Site::new("a");
+    site.save_config();
+    let repld = site.mock_repld();
+    let resize = |code, words: &str| replctl(code, &format!("{} resize {words}", options(&site)));
+    for (words, mib, asks) in [("db", 4, false), ("db 4M", 4, false), ("db 8M", 8, true)] {
+        assert_eq!(resize(0, words).contains("set size"), asks, "{words}");
+        let is_meant = |request: &Request| matches!(request, Request::Resize { size, .. } if *size == mib << 20);
+        assert!(repld.take_commands().iter().any(is_meant), "{words}");
+    }
+    assert_contains(&resize(2, "rec"), &["has no volume \"rec\""]);
+    // An old size in the config must not shrink the volume.
+    assert_contains(&resize(2, "db --force --confirm db"), &["<SIZE>"]);
+    assert_eq!(repld.take_commands(), []);
 }

@@ -1,6 +1,5 @@
 //! The notices that accompany a successful command: its side effects, and the next step.
 
-use repl_cluster::config::size;
 use replicator::io::AdminCommand;
 use replicator::types::NodeId;
 
@@ -11,10 +10,6 @@ impl Commands {
     pub(super) fn notice_after(&self, command: AdminCommand) -> Option<String> {
         match command {
             AdminCommand::Drop { peer, .. } => Some(self.drop_notice(peer)),
-            AdminCommand::Resize { volume, bytes, .. } => Some(format!(
-                "set size = \"{}\" for {volume} in the config file on every node",
-                size::format(bytes)
-            )),
             AdminCommand::RemoveVolume { volume, .. } => Some(format!(
                 "remove {volume} from the config file on every node; store files are kept with the suffix .removed"
             )),

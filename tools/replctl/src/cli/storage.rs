@@ -12,7 +12,7 @@ use repl_cluster::admin::client::{Client, status_of};
 use repl_cluster::admin::hold::{self, HoldId};
 use repl_cluster::admin::protocol::Request;
 use repl_cluster::admin::{AdminError, Code, ExitCode, Role, Status, Suspended};
-use repl_cluster::config::{Config, Node, VOLUME_BYTES_MAX, Volume};
+use repl_cluster::config::{Config, Node, VOLUME_BYTES_MAX, Volume, size};
 use repl_cluster::node::mounts;
 use repl_volume::hiding;
 
@@ -148,6 +148,22 @@ fn with_local_cause(failure: Failure, node: &Node, volume: &Volume) -> Failure {
     }
 }
 
+fn configured_size(config: &Config, volume: &str) -> Option<u64> {
+    let listed = config.volumes.iter().find(|listed| listed.name == volume);
+    listed.map(|listed| listed.size_bytes)
+}
+
+/// Returns the size that the operator has typed, or else the one in the config.
+pub(super) fn new_size(config: &Config, volume: &str, typed: Option<&str>) -> Result<u64, Failure> {
+    match typed {
+        Some(text) => size::parse(text).map_err(|why| usage!("{why}")),
+        None => configured_size(config, volume).ok_or_else(|| {
+            let file = config.file.display();
+            usage!("{file} has no volume {volume:?}: correct the name, or add the size after it")
+        }),
+    }
+}
+
 /// Gives a volume of the resource the size of `volume`.
 pub(super) fn resize(
     config: &Config,
@@ -167,7 +183,16 @@ pub(super) fn resize(
         timeout_ms,
     };
     let bar = || Waiting::start("resize", timeout_ms);
-    send_with_bar(bar, node, &request).map_err(|failure| with_local_cause(failure, node, volume))
+    send_with_bar(bar, node, &request)
+        .map_err(|failure| with_local_cause(failure, node, volume))?;
+    if configured_size(config, &volume.name) != Some(volume.size_bytes) {
+        eprintln!(
+            "replctl: set size = \"{}\" for {} in the config file on every node",
+            size::format(volume.size_bytes),
+            volume.name
+        );
+    }
+    Ok(())
 }
 
 /// Adds a volume of the config.

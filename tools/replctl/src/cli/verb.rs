@@ -432,15 +432,16 @@ pub(super) enum Verb {
     ///
     /// Run it on the Primary while all data nodes are connected. The size changes on all nodes or
     /// on none. New space reads as zeroes. A /dev/nbdN of replctl attach on this host gets the
-    /// new size at once; other clients keep the old size until they connect again. Afterwards,
-    /// write the new size to the config file on every host.
+    /// new size at once; other clients keep the old size until they connect again. The config
+    /// file of every host needs the new size too, before or afterwards.
     Resize {
         /// Name of the volume
         volume: String,
-        /// New size: bytes, or a number with KiB, MiB, GiB or TiB (or K, M, G, T)
-        size: String,
+        /// New size: bytes, or a number with KiB, MiB, GiB or TiB (or K, M, G, T) [default: the size in
+        /// the config file]
+        size: Option<String>,
         /// Allow a smaller size; all data beyond the new end is lost
-        #[arg(long)]
+        #[arg(long, requires = "size")]
         force: bool,
         /// Also grow the ext4 or XFS file system that is mounted from the volume on this host
         #[arg(long, conflicts_with = "force")]
