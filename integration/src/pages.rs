@@ -118,7 +118,8 @@ pub fn sections(command: &Command) -> Vec<(String, String)> {
 /// The paragraphs that introduce the config file.
 const CONFIG_INTRO: [&str; 5] = [
     "`repld`, `replctl` and `repl-fence` read `/etc/replicator/pbx.toml`, unless `--config` names \
-     another file. Keep the file identical on every host. `replctl init` writes it, and \
+     another file. If it is missing, `replctl` and `repl-fence` read the only other config there. \
+     Keep the file identical on every host. `replctl init` writes it, and \
      `replctl adjust --all` applies a change.",
     "A size is a number of bytes, or a string with KiB, MiB, GiB or TiB, such as `\"1.5GiB\"`. K, M, \
      G and T mean the same, in either case. `\"2GB\"` is refused because it is ambiguous. Sizes must \

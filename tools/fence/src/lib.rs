@@ -20,6 +20,7 @@ use std::time::Duration;
 use clap::{CommandFactory, Parser, Subcommand};
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
+use repl_base::nodes::only_config;
 use repl_base::nodes::send::report_in;
 use repl_base::system::host::host_name;
 use repl_base::system::programs::poll;
@@ -47,7 +48,7 @@ const NEW_PRIMARY_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug, Parser)]
 #[command(name = "repl-fence", version)]
 pub struct Cli {
-    /// The config file, identical on every host
+    /// The config file, identical on every host. If the default is missing, the only config beside it
     #[arg(long, global = true, display_order = 100, value_name = "FILE", default_value = DEFAULT_FILE)]
     config: PathBuf,
     /// The node that carries out the command [default: this host's name]
@@ -137,8 +138,8 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     if name == Some(agent::NAME) {
         return agent::main(&args[1..]);
     }
-    let cli = match repl_base::ui::help::parse::<Cli>(command(), &args) {
-        Ok(cli) => cli,
+    let (mut cli, matches) = match repl_base::ui::help::parse::<Cli>(command(), &args) {
+        Ok(parsed) => parsed,
         Err(error) if error.use_stderr() => {
             eprintln!("repl-fence: {}", usage_line(&command(), &args, &error));
             return USAGE;
@@ -149,6 +150,9 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
         let environment = |key: &str| std::env::var(key).ok();
         peer::run(&cli.config, cli.node, timeout, &environment).map(|answer| answer as u8)
     } else {
+        if !only_config::is_named(&matches) {
+            cli.config = only_config::or_default(&cli.config, cli.node.as_deref());
+        }
         run(cli).map(|()| VERIFIED)
     };
     code.unwrap_or_else(|failure| {

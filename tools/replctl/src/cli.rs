@@ -24,6 +24,7 @@ use std::time::Duration;
 use clap::{CommandFactory, Parser};
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
+use repl_base::nodes::only_config;
 use repl_base::nodes::room::{Need, Survey};
 use repl_base::nodes::send::{send, send_with_bar};
 use repl_base::nodes::ssh::is_caller_brief;
@@ -49,7 +50,7 @@ use verb::Verb;
 #[derive(Debug, Parser)]
 #[command(name = "replctl", version)]
 pub struct Cli {
-    /// The config file, identical on every host
+    /// The config file, identical on every host. If the default is missing, the only config beside it
     #[arg(long, global = true, display_order = 100, value_name = "FILE", default_value = DEFAULT_FILE)]
     config: PathBuf,
     /// The node to operate on [default: this host's name]
@@ -82,8 +83,8 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     if let Some(code) = attach::helper::run_if_named(&args).or_else(|| helpers::run(&args)) {
         return code;
     }
-    let cli = match repl_base::ui::help::parse::<Cli>(command(), &args) {
-        Ok(cli) => cli,
+    let (mut cli, matches) = match repl_base::ui::help::parse::<Cli>(command(), &args) {
+        Ok(parsed) => parsed,
         Err(error) if error.use_stderr() => {
             if args.len() == 1 {
                 let _ = print(&help::main_path(&command()));
@@ -101,6 +102,10 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     };
     if let Verb::Ocf(args) = &cli.verb {
         return ocf::run(&cli.config, cli.node, args);
+    }
+    // `init` derives the file from its resource's name.
+    if !only_config::is_named(&matches) && !matches!(cli.verb, Verb::Init(_)) {
+        cli.config = only_config::or_default(&cli.config, cli.node.as_deref());
     }
     let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stdout());
     set_brief(is_caller_brief().unwrap_or(is_terminal && !cli.verbose));

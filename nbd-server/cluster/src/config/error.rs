@@ -13,12 +13,14 @@ use super::{
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file could not be read.
-    #[error("{}: cannot read the config: {source}; {}", file.display(), read_advice(source))]
+    #[error("{}: cannot read the config: {source}; {}", file.display(), read_advice(source, others))]
     Read {
         /// The config file.
         file: PathBuf,
         /// The I/O error.
         source: io::Error,
+        /// The host's configs, if the file belongs among them.
+        others: Vec<PathBuf>,
     },
     /// The file is far too large to be a config.
     #[error("{}: is over 1 MiB, too large for a config file; pass the right file with --config FILE", file.display())]
@@ -469,12 +471,17 @@ fn aligned_sizes(bytes: u64) -> String {
 }
 
 /// Returns the advice for a config file that cannot be read.
-fn read_advice(error: &io::Error) -> &'static str {
+fn read_advice(error: &io::Error, others: &[PathBuf]) -> String {
     match error.kind() {
-        io::ErrorKind::NotFound => {
-            "copy it from another host, create the first one with `replctl init`, or name the file with --config FILE"
+        io::ErrorKind::NotFound if !others.is_empty() => {
+            let options = others.iter().map(|file| format!("--config {}", file.display()));
+            let options = Vec::from_iter(options).join(" or ");
+            format!("choose a resource of this host with {options}, or copy the file from another host")
         }
-        io::ErrorKind::PermissionDenied => "run this as root, for example with sudo",
-        _ => "name the file with --config FILE",
+        io::ErrorKind::NotFound => {
+            "copy it from another host, create the first one with `replctl init`, or name the file with --config FILE".to_owned()
+        }
+        io::ErrorKind::PermissionDenied => "run this as root, for example with sudo".to_owned(),
+        _ => "name the file with --config FILE".to_owned(),
     }
 }

@@ -12,6 +12,7 @@ pub mod edits;
 mod error;
 mod fencing;
 pub mod history;
+mod installed;
 pub mod keys;
 pub mod limits;
 mod notify;
@@ -36,6 +37,7 @@ pub use adjust::Adjustment;
 pub use data_path::host::size;
 pub use error::{ConfigError, Refusal};
 pub use fencing::{FencePeer, Watchdog};
+pub use installed::configs_beside;
 pub use notify::Notify;
 pub use scrub::Scrub;
 pub use table::is_name;
@@ -296,6 +298,10 @@ impl Config {
         let read_error = |source| ConfigError::Read {
             file: file.to_owned(),
             source,
+            others: match file.parent() == Path::new(DEFAULT_FILE).parent() {
+                true => configs_beside(file),
+                false => Vec::new(),
+            },
         };
         let mut bytes = Vec::new();
         File::open(file)

@@ -4,7 +4,9 @@ use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser};
+use repl_base::nodes::only_config;
 use repl_base::system::host::host_name;
+use repl_base::ui::help;
 use repl_cluster::config::Config;
 use repl_cluster::host::shell::quoted;
 
@@ -111,7 +113,12 @@ fn positionals(after: &[OsString]) -> impl Iterator<Item = String> {
 
 /// Parses the global options, by appending a valid verb.
 fn parsed(before: &[OsString]) -> Option<Cli> {
-    Cli::try_parse_from([before, &["status".into()]].concat()).ok()
+    let args = [before, &["status".into()]].concat();
+    let (mut cli, matches) = help::parse::<Cli>(Cli::command(), &args).ok()?;
+    if !only_config::is_named(&matches) {
+        cli.config = only_config::or_default(&cli.config, cli.node.as_deref());
+    }
+    Some(cli)
 }
 
 /// Returns the resource named on the command line. The default is the config file's stem, which

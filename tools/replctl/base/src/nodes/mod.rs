@@ -4,6 +4,7 @@ pub mod enrolment;
 pub mod idle;
 pub mod in_use;
 pub mod on_disk;
+pub mod only_config;
 pub mod private_files;
 pub mod queries;
 pub mod room;

@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::fmt::Write;
 
 use clap::builder::RangedU64ValueParser;
-use clap::{Command, FromArgMatches};
+use clap::{ArgMatches, Command, FromArgMatches};
 
 use super::output::{fold, print};
 use crate::Failure;
@@ -62,8 +62,12 @@ fn add_to_verb(command: Command, verb: &str, text: String) -> Command {
 }
 
 /// Parses a command line as `Parser::try_parse_from` does, with the completed help.
-pub fn parse<T: FromArgMatches>(command: Command, args: &[OsString]) -> Result<T, clap::Error> {
-    T::from_arg_matches(&command.try_get_matches_from(args)?)
+pub fn parse<T: FromArgMatches>(
+    command: Command,
+    args: &[OsString],
+) -> Result<(T, ArgMatches), clap::Error> {
+    let matches = command.try_get_matches_from(args)?;
+    Ok((T::from_arg_matches(&matches)?, matches))
 }
 
 /// Parses an option in seconds, up to a day.
