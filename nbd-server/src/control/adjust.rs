@@ -42,8 +42,7 @@ impl Adjusted {
     /// Returns one line for each change.
     fn lines(&self, dry_run: bool) -> Vec<Line> {
         let changed = self.changed.iter().map(|what| Line::change(what, dry_run));
-        let deferred = |what| Line::new(format!("by a restart of repld: {what}"));
-        let restart = self.restart.iter().map(deferred);
+        let restart = self.restart.iter().map(Line::deferred);
         let mut lines = Vec::from_iter(changed.chain(restart).chain(self.left.clone()));
         if lines.is_empty() {
             lines.push(Line::new("nothing has changed").means(Meaning::Unchanged));

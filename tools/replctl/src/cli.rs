@@ -193,14 +193,19 @@ fn run(cli: Cli) -> Result<(), Failure> {
             dry_run,
             timeout,
             facts,
+            ..
         } => {
             let consent = repl_base::procedure::Consent::of(dry_run, yes);
             return adjust::adjust_all(&cli.config, &name, consent, timeout, facts);
         }
         Verb::Adjust {
-            dry_run, timeout, ..
+            dry_run,
+            timeout,
+            json,
+            ..
         } => {
-            return adjust::adjust(&cli.config, &name, dry_run, timeout * 1000);
+            let lines = adjust::adjust(&cli.config, &name, dry_run, timeout * 1000)?;
+            return adjust::print_lines(&lines, json);
         }
         // These verbs work on the file or the disks, or start a service from the file.
         Verb::Check

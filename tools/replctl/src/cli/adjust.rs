@@ -9,7 +9,8 @@ use repl_base::nodes::in_use::{self, Renamed};
 use repl_base::procedure::Consent;
 use repl_base::system::programs::within;
 use repl_base::system::systemd;
-use repl_cluster::admin::adjusted::{Line, Meaning};
+use repl_base::ui::output::{print, to_json};
+use repl_cluster::admin::adjusted::{Line, Meaning, Summary};
 use repl_cluster::admin::client::Client;
 use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::admin::{AdminError, ExitCode};
@@ -34,7 +35,7 @@ pub(super) fn adjust(
     name: &str,
     dry_run: bool,
     timeout_ms: u64,
-) -> Result<(), Failure> {
+) -> Result<Vec<Line>, Failure> {
     let bytes = Config::read(file)?;
     let wanted = Config::from_bytes(file, &bytes)?;
     if let (false, Ok((_, node))) = (dry_run, wanted.node(name)) {
@@ -57,7 +58,13 @@ pub(super) fn adjust(
         let discard_points = !dry_run && lost_points::confirm_reload(&wanted, node)?;
         let moving = rollout::moving_hosts(before.as_ref(), &wanted);
         let lines = requests::adjust(node, dry_run, timeout_ms, discard_points, &moving)?;
-        return adjust_others(lines, before.as_ref(), &wanted, node, dry_run);
+        return Ok(adjust_others(
+            lines,
+            before.as_ref(),
+            &wanted,
+            node,
+            dry_run,
+        ));
     };
     let before = pid.and_then(|pid| running::published(pid, &own, name));
     let wanted = Config::from_bytes(&own, &bytes)?;
@@ -73,17 +80,34 @@ pub(super) fn adjust(
              would change. To apply it, run: cp {new} {own} && {adjust}"
         ));
     }
-    storage::require_room_for_config(before.as_ref(), &wanted, node, Reloading::ThisHost)?;
-    let text = Config::text(&bytes).unwrap_or_default();
+    drop(client);
+    preview(before.as_ref(), &wanted, &bytes, node)
+}
+
+/// Asks the `repld` that runs with `before` what `wanted` would change. `bytes` are those of its file.
+pub(super) fn preview(
+    before: Option<&Config>,
+    wanted: &Config,
+    bytes: &[u8],
+    node: &Node,
+) -> Result<Vec<Line>, Failure> {
+    storage::require_room_for_config(before, wanted, node, Reloading::ThisHost)?;
+    let text = Config::text(bytes).unwrap_or_default();
     let preview = |may_lose| Request::PreviewConfig {
         text: text.clone(),
         may_lose,
     };
-    let moving = rollout::moving_hosts(before.as_ref(), &wanted);
-    drop(client);
+    let moving = rollout::moving_hosts(before, wanted);
     match repl_operate::reload::request(node, &moving, preview)? {
-        Response::Done { lines, .. } => adjust_others(lines, before.as_ref(), &wanted, node, true),
+        Response::Done { lines, .. } => Ok(adjust_others(lines, before, wanted, node, true)),
         other => Err(Failure::of(other)),
+    }
+}
+
+pub(super) fn print_lines(lines: &[Line], json: bool) -> Result<(), Failure> {
+    match json {
+        true => print(&(to_json(&Summary::of(lines), true)? + "\n")).map(drop),
+        false => rollout::print_outcome(lines),
     }
 }
 
@@ -128,14 +152,14 @@ pub(super) fn adjust_all(
     rollout::run(&request, &node.name, &confirm)
 }
 
-/// Adjusts the programs beside `repld`, and prints their lines after its own `lines`.
+/// Adjusts the programs beside `repld`, and returns their lines after its own `lines`.
 fn adjust_others(
     mut lines: Vec<Line>,
     before: Option<&Config>,
     file: &Config,
     node: &Node,
     dry_run: bool,
-) -> Result<(), Failure> {
+) -> Vec<Line> {
     let supervisor = adjust_supervisor(file, node, dry_run);
     let page = adjust_page(before, file, node, dry_run);
     let others = [supervisor, page, pending_start(file, node)];
@@ -143,7 +167,7 @@ fn adjust_others(
         lines.retain(|line| line.meaning != Meaning::Unchanged);
         lines.push(line);
     }
-    rollout::print_outcome(&lines)
+    lines
 }
 
 fn adjust_supervisor(file: &Config, node: &Node, dry_run: bool) -> Option<Line> {

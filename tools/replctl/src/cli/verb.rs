@@ -221,6 +221,9 @@ pub(super) enum Verb {
         /// List the changes without applying them
         #[arg(long)]
         dry_run: bool,
+        /// Print JSON: what has changed, what needs a restart, and what is left to do
+        #[arg(long, conflicts_with = "all")]
+        json: bool,
         /// Print the input of the planner, for its tests
         #[arg(long, hide = true, requires = "all")]
         facts: bool,
