@@ -10,6 +10,7 @@ mod help;
 mod helpers;
 mod lost_points;
 mod managed;
+mod new_config;
 mod requests;
 mod storage;
 mod suggest;
@@ -207,8 +208,11 @@ fn run(cli: Cli) -> Result<(), Failure> {
             let lines = adjust::adjust(&cli.config, &name, dry_run, timeout * 1000)?;
             return adjust::print_lines(&lines, json);
         }
+        Verb::Check {
+            new_config: Some(file),
+        } => return new_config::check(&file, &cli.config, &name),
         // These verbs work on the file or the disks, or start a service from the file.
-        Verb::Check
+        Verb::Check { .. }
         | Verb::Certs(_)
         | Verb::Create { .. }
         | Verb::Drbd(_)
@@ -235,7 +239,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
     }
     let (config, confirm) = (&config, |loss: &str| confirm::loss(&config.resource, loss));
     match cli.verb {
-        Verb::Check => repl_check::check(config, node, &check::rows()),
+        Verb::Check { .. } => repl_check::check(config, node, &check::rows()),
         Verb::Certs(args) => {
             let answers =
                 |config: &Config, other: &Node| Client::connect_remote(config, node, other).is_ok();

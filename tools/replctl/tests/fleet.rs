@@ -67,3 +67,45 @@ fn resize_asks_for_no_size_that_the_config_has() {
     assert_contains(&resize(2, "db --force --confirm db"), &["<SIZE>"]);
     assert_eq!(repld.take_commands(), []);
 }
+
+#[test]
+fn a_new_config_is_judged_at_the_place_where_it_will_be() {
+    let (site, elsewhere) = (Site::new("abc"), tempfile::tempdir().unwrap());
+    let text = std::fs::read_to_string(site.save_config()).unwrap();
+    std::fs::remove_file(&site.config.file).unwrap();
+    let file = elsewhere.path().join("source");
+    let check = |code, text: &str| {
+        std::fs::write(&file, text).unwrap();
+        replctl(
+            code,
+            &format!("{} check --new-config {}", options(&site), file.display()),
+        )
+    };
+    // An address that is not loopback needs a secret.
+    let open = text.replacen("data_dir", "nbd_listen = \"0.0.0.0:PORT\"\ndata_dir", 1);
+    let port = repl_base::system::port::Port::reserve().unwrap();
+    let open = open.replace("PORT", &port.number().to_string());
+    let secret = site.path("pbx.secret");
+    assert_contains(
+        &check(0, &open),
+        &[&format!("{} is missing", secret.display())],
+    );
+    std::fs::write(&secret, "damaged").unwrap();
+    assert_contains(&check(1, &open), &["[bad-certificate]"]);
+    std::fs::write(&secret, replctl(0, "certs new --print")).unwrap();
+    assert_contains(&check(0, &open), &["connections are encrypted"]);
+
+    assert_contains(
+        &check(2, &text.replace("resource", "resorce")),
+        &["source:1: "],
+    );
+    assert_contains(
+        &check(2, &text.replace("pbx-a", "pbx-x")),
+        &["no node \"pbx-a\""],
+    );
+    assert!(!site.config.file.exists() && site.names_in("a").is_empty());
+    site.format();
+    check(0, &text);
+    let witness = text.replacen("data_dir", "role = \"witness\"\ndata_dir", 1);
+    assert_contains(&check(1, &witness), &["[no-restart]"]);
+}

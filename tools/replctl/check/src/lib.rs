@@ -38,6 +38,7 @@ pub use backing_files::free_bytes;
 pub use encryption::loses_encryption;
 pub use host::{Host, Outcome, Plan, is_data_node};
 pub use observer::{Observer, Stage, User, always, of_service, row, warnings};
+pub use start::daemon;
 
 /// Runs the rows of `user`, both the disk's and `more`, and adds their lines to `host`.
 fn observe(host: &mut Host<'_>, user: User, more: &[Observer]) {
@@ -97,6 +98,16 @@ pub fn before_writing(
     let mut problems = Vec::from_iter(of_host.problems().chain(of_config.problems()));
     problems.sort_by_key(|problem| !problem.is_failure());
     Ok(problems.into_iter().map(Problem::to_string).collect())
+}
+
+/// Checks a config that is not installed yet, for a stopped node. Prints one line for each check.
+pub fn before_installing(config: &Config, node: &Node, more: &[Observer]) -> Result<(), Failure> {
+    let mut host = Host::new(config, node);
+    host.is_running = is_running(&node.data_dir);
+    observe(&mut host, User::Layout, more);
+    observe(&mut host, User::Install, more);
+    print(&readable(screen::for_scripts(&host.lines)))?;
+    refuse("", &host)
 }
 
 /// Fails with all problems of this host that would keep `repld` from starting on DRBD's disks.

@@ -24,8 +24,10 @@ pub enum Stage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum User {
     Check,
-    /// `init`, which refuses after a failure, because another config can end it.
+    /// `init` and `check --new-config`, which refuse after a failure, because another config can end it.
     Layout,
+    /// `check --new-config`, after the rows of [`User::Layout`].
+    Install,
     /// `init`, which only prints the problems.
     Init,
     /// `drbd`, before it takes the disks. It refuses after a failure, and prints no warning.

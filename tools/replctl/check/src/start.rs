@@ -15,7 +15,7 @@ use repl_cluster::startup::{self, Daemon};
 use crate::host::{Host, Outcome};
 
 /// Returns the node's running daemon, even if it was started with another config file.
-pub(super) fn daemon(config: &Config, node: &Node) -> Option<Running> {
+pub fn daemon(config: &Config, node: &Node) -> Option<Running> {
     running::find(&config.file, &node.name).or_else(|| {
         let pid = Client::connect_to(node).ok()?.process().ok()?;
         running::find(&running::config_file(pid)?, &node.name)

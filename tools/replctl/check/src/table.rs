@@ -6,7 +6,7 @@ use repl_cluster::admin::problem::Problem;
 use crate::backing_files::{self as files, has_idle_files, has_idle_stores, has_volumes};
 use crate::host::Host;
 use crate::observer::Stage::{Access, Cluster, Daemon, Files, Paths, Peers, Platform, Start};
-use crate::observer::User::{Check, Drbd, Init, Layout};
+use crate::observer::User::{Check, Drbd, Init, Install, Layout};
 use crate::observer::{Observer, always, row};
 use crate::{
     cluster, contents, encryption, exposure, limits, peers, platform, programs, running, snapshots,
@@ -28,7 +28,8 @@ pub(crate) fn rows() -> Vec<Observer> {
         row(Access, "config", &[Check], always, start::summary),
         row(Access, "run_dir", &[Check], always, denial),
         row(Access, "tls", &[Check], always, |h| tls::check(h.config, h.node)),
-        row(Start, "config", &[Check], always, start::obstacle),
+        row(Access, "tls", &[Install], always, |h| tls::before_installing(h.config, h.node)),
+        row(Start, "config", &[Check, Install], always, start::obstacle),
         row(Start, "journal", &[Check], can_start, start::journal_size),
         row(Start, "config", &[Check], can_start, start::pending),
         // The advice to save a mounted store's files must precede that for its repair.
@@ -64,7 +65,7 @@ pub(crate) fn rows() -> Vec<Observer> {
         row(Platform, "selinux", &[Check, Init], is_data, |_| platform::selinux("/".as_ref())),
         row(Platform, "snapshot", &[Check], always, |h| snapshots::check(h.node, Problem::warning)),
         row(Platform, "snapshot", &[Layout], always, |h| snapshots::check(h.node, Problem::failure)),
-        row(Paths, "unit", &[Check, Init, Drbd], always, |h| start::sandbox(h.config, h.node)),
+        row(Paths, "unit", &[Check, Init, Install, Drbd], always, |h| start::sandbox(h.config, h.node)),
         row(Paths, "address", &[Check, Layout, Drbd], is_surely_stopped, peers::own_addresses),
         row(Paths, "undo", &[Check], always, undo::check),
         row(Daemon, "io_uring", &[Check], |h| h.is_running, limits::running_engine),

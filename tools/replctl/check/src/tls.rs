@@ -12,6 +12,16 @@ use repl_cluster::tls::issued::replaces_secret;
 
 use crate::host::Outcome;
 
+/// Like [`check`], but the secret may still be missing: `certs join` needs the installed config.
+pub(super) fn before_installing(config: &Config, node: &Node) -> Vec<Outcome> {
+    match Identity::load(config, node) {
+        Err(error @ IdentityError::Missing { .. }) => {
+            vec![Err(Problem::warning(Code::NoSecret, error.to_string()))]
+        }
+        _ => check(config, node),
+    }
+}
+
 pub(super) fn check(config: &Config, node: &Node) -> Vec<Outcome> {
     let mut findings = Vec::new();
     let identity = match Identity::load(config, node) {

@@ -31,7 +31,11 @@ pub(super) enum Verb {
     /// exit code. The resource limits it reports are those of your shell, not of the systemd unit.
     ///
     /// A terminal gets only the names of the items that pass, and then the warnings and failures.
-    Check,
+    Check {
+        /// Only test whether this file could replace the config, before you install it
+        #[arg(long, value_name = "FILE")]
+        new_config: Option<std::path::PathBuf>,
+    },
     /// Show or set up TLS encryption
     ///
     /// Without a subcommand, shows how this host encrypts its connections and the next step, if
@@ -673,7 +677,7 @@ impl Verb {
         use Verb::{Check, Drill, Maintenance, Move, Protect, Restore, Service, Undo};
         matches!(
             self,
-            Check | Move(_) | Drill(_) | Maintenance(_) | Service(_)
+            Check { .. } | Move(_) | Drill(_) | Maintenance(_) | Service(_)
         ) || matches!(self, Protect(_) | Self::Files(_) | Restore(_) | Undo(_))
     }
 }
