@@ -32,8 +32,8 @@ init=(replctl init pbx --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --node pbx-c=
 touch "$T/pbx-a/run/broken"
 enter pbx-a "${init[@]}" > "$T/pbx-a.init.log" 2>&1 && die "init on pbx-a: it does not say that it failed"
 rm "$T/pbx-a/run/broken"
-left=$(grep "^  systemctl enable" "$T/pbx-a.init.log") || die "it does not say how to go on"
-enter pbx-a bash -c "$left" || die "$left"
+grep -qx "  systemctl enable --now repld@pbx" "$T/pbx-a.init.log" || die "it does not say how to go on"
+enter pbx-a "${init[@]}" > "$T/repeated.log" 2>&1 || die "a second init does not finish the first"
 listens() { enter pbx-b bash -c 'exec 3<> /dev/tcp/10.0.0.1/7789' 2> /dev/null; }
 wait_for 30 "pbx-a listens" listens
 enter pbx-b "${init[@]}" 2> "$T/second.log" && die "a second secret was made"
@@ -41,12 +41,22 @@ grep -q "pbx-a is already set up.*--secret" "$T/second.log" || die "it does not 
 again=$(init_for_others < "$T/pbx-a.init.log") || die "it does not print the command for the others"
 for n in pbx-b pbx-c; do enter "$n" bash -c "$again" > "$T/$n.init.log" 2>&1 || die "init on $n"; done
 grep -q "mount -m -t replicator" "$T/pbx-a.init.log" || die "it does not say what comes next"
-enter pbx-b "${init[@]}" 2> "$T/again.log" && die "it was done twice"
-grep -q "already exists" "$T/again.log" || die "what is there is not named"
+changes_nothing() { enter "$@" > "$T/again.log" 2>&1 && grep -q "^nothing has changed" "$T/again.log" || die "a second run: $(< "$T/again.log")"; }
+changes_nothing pbx-a "${init[@]}"
+changes_nothing pbx-a "${init[@]}" --force
+changes_nothing pbx-b bash -c "$again"
 enter pbx-b replctl init fax "${init[@]:3}" 2> "$T/fax.log" && die "two resources have one address"
 grep -q "use another port" "$T/fax.log" || die "it does not say that the address is taken: $(cat "$T/fax.log")"
 enter pbx-a replctl promote || die "promote"
 say "three hosts, four commands: the volume is served"
+
+file=$T/pbx-a/etc/replicator/pbx.toml
+cp "$file" "$T/before.toml"
+enter pbx-a "${init[@]}" --force --undo 32MiB > "$T/forced.log" 2>&1 && die "a running node was started again"
+cmp "$file" "$T/before.toml" || die "a refused init has written the config"
+enter pbx-a "${init[@]:0:${#init[@]}-1}" --force --undo 32MiB >> "$T/forced.log" 2>&1 || die "init --force: $(< "$T/forced.log")"
+! grep mkfs "$T/forced.log" || die "it advises to format a volume that is in use"
+cp "$T/before.toml" "$file"
 
 for n in "${names[@]}"; do
     grep -qx 'default_memory = "64MiB"' "$T/$n/etc/replicator/pbx.toml" || die "$n has not got the first host's memory"
@@ -74,5 +84,7 @@ grep -qi resync "$T/pbx-c/run/pbx-c.log" || die "pbx-c had no resync"
 memory_stays_below 120 "after the resync"
 kill -KILL "$(cat "$T/pbx-a/run/pbx-a.pid")"
 enter pbx-c replctl promote || die "promote on another host"
+changes_nothing pbx-a "${init[@]}"
+grep -q "repld is stopped" "$T/again.log" || die "it does not name the stopped repld"
 nbdcopy "$export/pbx-c/run/replicator/pbx/nbd.sock" - | cmp - "$T/image" || die "pbx-c has something else"
 say "the first one is dead, another one has everything"

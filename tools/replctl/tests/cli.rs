@@ -320,9 +320,9 @@ fn init_writes_a_config_with_which_a_node_is_created() {
     assert!(dir.path().join("b/meta").exists());
 
     let before = std::fs::read(&file).unwrap();
-    refused(&args, 1, &["made/r.toml already exists", "--force"]);
+    assert_eq!(replctl(&args).status.code(), Some(0));
     let changed = [&args[..], &["--volume=more=1MiB"]].concat();
-    refused(&changed, 1, &["already exists"]);
+    refused(&changed, 1, &["made/r.toml already exists", "--force"]);
     assert_eq!(std::fs::read(&file).unwrap(), before);
     let output = replctl(&[&changed[..], &["--force"]].concat());
     assert_eq!(output.status.code(), Some(0));

@@ -109,3 +109,43 @@ fn a_new_config_is_judged_at_the_place_where_it_will_be() {
     let witness = text.replacen("data_dir", "role = \"witness\"\ndata_dir", 1);
     assert_contains(&check(1, &witness), &["[no-restart]"]);
 }
+
+#[test]
+fn a_second_init_succeeds_unless_the_config_contradicts_an_argument() {
+    let site = Site::new("ab");
+    let (file, [a, b]) = (
+        &site.config.file,
+        [0, 1].map(|i| site.config.nodes[i].address),
+    );
+    let dir = site.path("%n");
+    let line = format!(
+        "init --config {} --node a={a} --node b={b} --volume db=1MiB --data-dir {1} --run-dir {1}",
+        file.display(),
+        dir.display()
+    );
+    let secret = || format!("{line} --secret {}", replctl(0, "certs new --print").trim());
+    let first = secret();
+    replctl(0, &first);
+    let edited = std::fs::read_to_string(file).unwrap() + "[undo]\nsize = \"32MiB\"\n";
+    std::fs::write(file, &edited).unwrap();
+    let unchanged = format!(
+        "nothing has changed: {} has these settings already\n",
+        file.display()
+    );
+    for line in [&first, &line, &format!("{line} --undo 32M")] {
+        assert_eq!(replctl(0, line), unchanged);
+    }
+    for (line, words) in [
+        (secret(), "a different secret"),
+        (format!("{line} fax"), "another resource"),
+        (line.replace("--node b=", "--witness b="), "other hosts"),
+        (line.replace("db=1MiB", "db=2MiB"), "other volumes"),
+        (format!("{line}/run"), "other paths"),
+        (format!("{line} --journal 32M"), "another journal"),
+        (format!("{line} --undo 64M"), "another undo size"),
+        (format!("{line} --memory 80M"), "another memory"),
+    ] {
+        assert_contains(&replctl(1, &line), &[words]);
+    }
+    assert_eq!(std::fs::read_to_string(file).unwrap(), edited);
+}

@@ -23,6 +23,8 @@ pub(super) enum Verb {
     /// Run it on one of the hosts. It checks that host, writes the config file and the TLS secret,
     /// and prints the remaining commands up to a mounted volume. It formats nothing unless --start
     /// is given. On a terminal it prompts for missing values.
+    ///
+    /// A second run with the same arguments changes nothing, and succeeds.
     Init(InitArgs),
     /// Check the config, disks, kernel, limits and peers
     ///

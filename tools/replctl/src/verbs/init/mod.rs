@@ -10,6 +10,7 @@ mod memory;
 mod others;
 mod plan;
 mod questions;
+mod repeat;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use repl_base::Failure;
+use repl_base::nodes::on_disk::has_history;
 use repl_base::nodes::secret::{self, Keys};
 use repl_base::procedure::rollback::Rollback;
 use repl_base::system::systemd;
@@ -26,6 +28,7 @@ use repl_base::ui::output::{is_brief, print};
 use repl_cluster::config::{Config, ConfigError, DEFAULT_FILE, Node, size};
 use repl_cluster::host::atomic_file;
 use repl_cluster::host::shell::quoted;
+use repl_cluster::tls::identity::replctl;
 use repl_service_check as check;
 use repl_volume::create::{self, Contents};
 
@@ -110,12 +113,15 @@ pub(crate) fn init(
         true => file.with_file_name(format!("{resource}.toml")),
         false => std::path::absolute(file).map_err(|error| not_written(file, &error))?,
     };
-    if !args.force && std::fs::symlink_metadata(&file).is_ok() {
+    let keeps_file = !args.force && std::fs::symlink_metadata(&file).is_ok();
+    let lacks_arguments =
+        args.from_drbd.is_none() && (args.node.is_empty() || args.volume.is_empty());
+    if keeps_file && lacks_arguments {
         return Err(exists(&file));
     }
     let host = Host::this()?;
     let drbd = args.from_drbd.as_deref().map(Source::read).transpose()?;
-    if is_interactive && drbd.is_none() && (args.node.is_empty() || args.volume.is_empty()) {
+    if is_interactive && lacks_arguments {
         let (input, output) = (io::stdin().lock(), io::stderr());
         Questions { input, output }.ask(&mut args, &host)?;
         let config = format!("--config {}", quoted(&file.display().to_string()));
@@ -129,7 +135,6 @@ pub(crate) fn init(
         Some(drbd) => drbd.plan(&mut args, &host, &file)?,
         None => Plan::new(&args, &host)?,
     };
-    args.memory = plan.memory_bytes.map(size::format);
     let text = plan.text();
     let config = Config::parse(&file, &text).map_err(|error| match error {
         // Omit the file name and line number, because the file does not exist yet.
@@ -144,6 +149,22 @@ pub(crate) fn init(
              --config or --start"
         ));
     }
+    let unit = unit.filter(|_| args.start);
+    let is_created = node.meta_path().exists();
+    let has_text = || Config::read(&file).is_ok_and(|bytes| bytes == text.as_bytes());
+    if keeps_file || is_created && drbd.is_none() && has_text() {
+        return repeat::repeat(&config, &node.name, &args, unit.as_deref());
+    }
+    if is_created && args.start {
+        bail!(
+            "nothing was written: {} exists already, and --start is for a new node. To change its \
+             config, edit {} and run {} adjust --all. To write only the file, omit --start",
+            node.name,
+            file.display(),
+            replctl(&config)
+        );
+    }
+    args.memory = plan.memory_bytes.map(size::format);
     // Nodes on one host connect over loopback, which needs no secret.
     let secret = if plan.on_one_host()
         && args.secret.is_none()
@@ -199,7 +220,11 @@ pub(crate) fn init(
         return print(&drbd.steps(&config, node, repeat(args.command_for(&file)), prepare)?)
             .map(drop);
     }
-    let (again, started) = match unit.filter(|_| args.start) {
+    // The steps for a new node would format the volumes.
+    if has_history(node) {
+        return print(&steps::for_used_node(&config, node)).map(drop);
+    }
+    let (again, started) = match unit {
         Some(unit) => (Some(repeat(args.command())), start(&config, node, &unit)),
         None => (None, Ok(())),
     };
@@ -316,9 +341,11 @@ fn write(file: &Path, text: &str, force: bool) -> Result<(), Failure> {
     })
 }
 
-/// Formats this host's node, and enables and starts its unit.
+/// Formats this host's node unless it exists, and enables and starts its unit.
 fn start(config: &Config, node: &Node, unit: &str) -> Result<(), Failure> {
-    create::refuse_unmounted(config, node)?;
-    create::create(config, node, false, Contents::Zeroed)?;
+    if !node.meta_path().exists() {
+        create::refuse_unmounted(config, node)?;
+        create::create(config, node, false, Contents::Zeroed)?;
+    }
     systemd::enable_repld(node, unit)
 }

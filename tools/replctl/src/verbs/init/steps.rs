@@ -97,6 +97,17 @@ pub(super) fn on_further_host(config: &Config) -> String {
     steps.into_text()
 }
 
+/// Returns the text for a node that has been part of a cluster, and may have its data.
+pub(super) fn for_used_node(config: &Config, me: &Node) -> String {
+    let file = config.file.display();
+    let mut steps = Steps::new(format!("Wrote {file}. {} keeps its data.", me.name));
+    steps.add(
+        "This says whether the file fits the node, and names the next step:",
+        [format!("{} check", replctl(config))],
+    );
+    steps.into_text()
+}
+
 /// Returns the commands that lead from the config file to mounted volumes.
 ///
 /// `local` is whether all nodes are on this host. After `--start`, `again` is the command to repeat
