@@ -18,5 +18,7 @@ loses_replication() {
     set_switch works
     wait_for 20 "$active continues" serves "$active"
     [ "$(fences "$active")" = "$before" ] || die "the Primary was fenced"
+    accepted "$active" "stonith_admin --history $standby --verbose --output-as=xml"
+    expect_output 'client="stonith_admin'
 }
 undisturbed loses_replication
