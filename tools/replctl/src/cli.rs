@@ -10,6 +10,7 @@ mod help;
 mod helpers;
 mod lost_points;
 mod managed;
+mod new_config;
 mod requests;
 mod storage;
 mod suggest;
@@ -24,18 +25,19 @@ use std::time::Duration;
 use clap::{CommandFactory, Parser};
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
+use repl_base::nodes::only_config;
 use repl_base::nodes::room::{Need, Survey};
 use repl_base::nodes::send::{send, send_with_bar};
 use repl_base::nodes::ssh::is_caller_brief;
 use repl_base::system::host::host_name;
 use repl_base::ui::bar::{Waiting, Watcher};
 use repl_base::ui::explain;
-use repl_base::ui::help::usage_text;
 use repl_base::ui::output::{is_brief, print, set_brief};
 use repl_cluster::admin::ExitCode;
 use repl_cluster::admin::client::{Client, status_of};
 use repl_cluster::admin::protocol::Request;
 use repl_cluster::config::{Config, DEFAULT_FILE, Node};
+use repl_cluster::node::args::usage_line;
 use repl_failover as failover;
 use repl_service_check as check;
 use repl_volume::attach;
@@ -49,7 +51,7 @@ use verb::Verb;
 #[derive(Debug, Parser)]
 #[command(name = "replctl", version)]
 pub struct Cli {
-    /// The config file, identical on every host
+    /// The config file, identical on every host. If the default is missing, the only config beside it
     #[arg(long, global = true, display_order = 100, value_name = "FILE", default_value = DEFAULT_FILE)]
     config: PathBuf,
     /// The node to operate on [default: this host's name]
@@ -82,15 +84,14 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     if let Some(code) = attach::helper::run_if_named(&args).or_else(|| helpers::run(&args)) {
         return code;
     }
-    let cli = match repl_base::ui::help::parse::<Cli>(command(), &args) {
-        Ok(cli) => cli,
+    let (mut cli, matches) = match repl_base::ui::help::parse::<Cli>(command(), &args) {
+        Ok(parsed) => parsed,
         Err(error) if error.use_stderr() => {
             if args.len() == 1 {
                 let _ = print(&help::main_path(&command()));
             }
-            let hint = "no verb is given; run replctl VERB, for example replctl status";
-            let text =
-                suggest::suggestion(&args, &error).unwrap_or_else(|| usage_text(&error, hint));
+            let text = suggest::suggestion(&args, &error)
+                .unwrap_or_else(|| usage_line(&command(), &args, &error));
             let failure = Failure::Usage(text);
             eprintln!("replctl: {}", failure.line());
             return failure.exit_code().into();
@@ -102,6 +103,10 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     };
     if let Verb::Ocf(args) = &cli.verb {
         return ocf::run(&cli.config, cli.node, args);
+    }
+    // `init` derives the file from its resource's name.
+    if !only_config::is_named(&matches) && !matches!(cli.verb, Verb::Init(_)) {
+        cli.config = only_config::or_default(&cli.config, cli.node.as_deref());
     }
     let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stdout());
     set_brief(is_caller_brief().unwrap_or(is_terminal && !cli.verbose));
@@ -150,6 +155,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
                 confirm::loss,
             );
         }
+        Verb::Certs(args) if args.only_prints_secret() => {
+            return repl_base::nodes::secret::print_new();
+        }
         Verb::Detach(args) => return attach::detach(&args),
         Verb::DetachForAgent => {
             let name = cli.node.map_or_else(host_name, Ok)?;
@@ -186,17 +194,25 @@ fn run(cli: Cli) -> Result<(), Failure> {
             dry_run,
             timeout,
             facts,
+            ..
         } => {
             let consent = repl_base::procedure::Consent::of(dry_run, yes);
             return adjust::adjust_all(&cli.config, &name, consent, timeout, facts);
         }
         Verb::Adjust {
-            dry_run, timeout, ..
+            dry_run,
+            timeout,
+            json,
+            ..
         } => {
-            return adjust::adjust(&cli.config, &name, dry_run, timeout * 1000);
+            let lines = adjust::adjust(&cli.config, &name, dry_run, timeout * 1000)?;
+            return adjust::print_lines(&lines, json);
         }
+        Verb::Check {
+            new_config: Some(file),
+        } => return new_config::check(&file, &cli.config, &name),
         // These verbs work on the file or the disks, or start a service from the file.
-        Verb::Check
+        Verb::Check { .. }
         | Verb::Certs(_)
         | Verb::Create { .. }
         | Verb::Drbd(_)
@@ -223,7 +239,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
     }
     let (config, confirm) = (&config, |loss: &str| confirm::loss(&config.resource, loss));
     match cli.verb {
-        Verb::Check => repl_check::check(config, node, &check::rows()),
+        Verb::Check { .. } => repl_check::check(config, node, &check::rows()),
         Verb::Certs(args) => {
             let answers =
                 |config: &Config, other: &Node| Client::connect_remote(config, node, other).is_ok();
@@ -437,7 +453,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             grow,
             timeout,
         } => {
-            let size = size_of(&size)?;
+            let size = storage::new_size(config, &volume, size.as_deref())?;
             if force {
                 lost_points::warn_of_cut(config, node, &volume, size);
                 confirm::volume(&volume, "loses all data beyond its new size, on all nodes")?;
@@ -498,11 +514,6 @@ fn run(cli: Cli) -> Result<(), Failure> {
         | Verb::Hold(_)
         | Verb::Ocf(_) => Ok(()),
     }
-}
-
-/// Parses a size in the config file's notation.
-fn size_of(text: &str) -> Result<u64, Failure> {
-    repl_cluster::config::size::parse(text).map_err(|why| usage!("{why}"))
 }
 
 fn known_peer(config: &Config, node: &Node, name: String) -> Result<String, Failure> {

@@ -23,6 +23,8 @@ pub(super) enum Verb {
     /// Run it on one of the hosts. It checks that host, writes the config file and the TLS secret,
     /// and prints the remaining commands up to a mounted volume. It formats nothing unless --start
     /// is given. On a terminal it prompts for missing values.
+    ///
+    /// A second run with the same arguments changes nothing, and succeeds.
     Init(InitArgs),
     /// Check the config, disks, kernel, limits and peers
     ///
@@ -31,7 +33,11 @@ pub(super) enum Verb {
     /// exit code. The resource limits it reports are those of your shell, not of the systemd unit.
     ///
     /// A terminal gets only the names of the items that pass, and then the warnings and failures.
-    Check,
+    Check {
+        /// Only test whether this file could replace the config, before you install it
+        #[arg(long, value_name = "FILE")]
+        new_config: Option<std::path::PathBuf>,
+    },
     /// Show or set up TLS encryption
     ///
     /// Without a subcommand, shows how this host encrypts its connections and the next step, if
@@ -221,6 +227,9 @@ pub(super) enum Verb {
         /// List the changes without applying them
         #[arg(long)]
         dry_run: bool,
+        /// Print JSON: what has changed, what needs a restart, and what is left to do
+        #[arg(long, conflicts_with = "all")]
+        json: bool,
         /// Print the input of the planner, for its tests
         #[arg(long, hide = true, requires = "all")]
         facts: bool,
@@ -432,15 +441,16 @@ pub(super) enum Verb {
     ///
     /// Run it on the Primary while all data nodes are connected. The size changes on all nodes or
     /// on none. New space reads as zeroes. A /dev/nbdN of replctl attach on this host gets the
-    /// new size at once; other clients keep the old size until they connect again. Afterwards,
-    /// write the new size to the config file on every host.
+    /// new size at once; other clients keep the old size until they connect again. The config
+    /// file of every host needs the new size too, before or afterwards.
     Resize {
         /// Name of the volume
         volume: String,
-        /// New size: bytes, or a number with KiB, MiB, GiB or TiB (or K, M, G, T)
-        size: String,
+        /// New size: bytes, or a number with KiB, MiB, GiB or TiB (or K, M, G, T) [default: the size in
+        /// the config file]
+        size: Option<String>,
         /// Allow a smaller size; all data beyond the new end is lost
-        #[arg(long)]
+        #[arg(long, requires = "size")]
         force: bool,
         /// Also grow the ext4 or XFS file system that is mounted from the volume on this host
         #[arg(long, conflicts_with = "force")]
@@ -669,7 +679,7 @@ impl Verb {
         use Verb::{Check, Drill, Maintenance, Move, Protect, Restore, Service, Undo};
         matches!(
             self,
-            Check | Move(_) | Drill(_) | Maintenance(_) | Service(_)
+            Check { .. } | Move(_) | Drill(_) | Maintenance(_) | Service(_)
         ) || matches!(self, Protect(_) | Self::Files(_) | Restore(_) | Undo(_))
     }
 }
