@@ -20,6 +20,7 @@ use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use nix::sys::signal::{SigSet, Signal};
 use repl_cluster::config::{Config, Node, NodeRole};
 use repl_cluster::host;
+use repl_cluster::host::journal::{self, ByLevel, Priority};
 use repl_cluster::host::lock::{self, DataDirLock};
 use repl_cluster::host::shell::quoted;
 use repl_cluster::manager::node::software::helper;
@@ -82,7 +83,7 @@ fn main() -> ExitCode {
     let args = match Args::try_parse_from(words) {
         Ok(args) => args,
         Err(error) if error.use_stderr() => {
-            eprintln!("repld: {}; see repld --help", usage_text(&error));
+            log_last(&format!("{}; see repld --help", usage_text(&error)));
             return ExitCode::from(2);
         }
         Err(help) => {
@@ -104,7 +105,7 @@ fn main() -> ExitCode {
     let wanted = if wanted.is_empty() { "info" } else { &wanted };
     let info = || Targets::new().with_default(LevelFilter::INFO);
     let lines = tracing_subscriber::fmt::layer()
-        .with_writer(writer)
+        .with_writer(ByLevel(writer))
         .with_ansi(false)
         .with_target(false);
     tracing_subscriber::registry()
@@ -118,7 +119,7 @@ fn main() -> ExitCode {
     std::panic::set_hook(Box::new(move |info| {
         close_log(&log_of_hook);
         default_hook(info);
-        eprintln!("repld: internal error: {}", one_line(&info.to_string()));
+        log_last(&format!("internal error: {info}"));
         std::process::abort();
     }));
     if let Err(error) = io_flusher {
@@ -142,8 +143,7 @@ fn exit_code(result: Result<(), Failure>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            // Bypass the log, which may drop lines.
-            eprintln!("repld: {}", one_line(&failure.text));
+            log_last(&failure.text);
             ExitCode::from(failure.code)
         }
     }
@@ -157,8 +157,10 @@ fn close_log(log: &Mutex<Option<WorkerGuard>>) {
     drop(guard);
 }
 
-fn one_line(text: &str) -> String {
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
+/// Writes the reason for the exit as one line. Bypasses the log, which may drop lines.
+fn log_last(text: &str) {
+    let line = Vec::from_iter(text.split_whitespace()).join(" ");
+    journal::write(Priority::Error, &format!("repld: {line}\n"));
 }
 
 /// Returns the bytes of the config file, the config, and the name of this node.

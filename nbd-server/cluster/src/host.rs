@@ -5,6 +5,7 @@ pub mod alarms;
 pub mod atomic_file;
 pub mod child;
 pub mod disk_probe;
+pub mod journal;
 pub mod lock_file;
 pub mod memo;
 pub mod nbd_client;

@@ -11,6 +11,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
 use repl_cluster::host::durable;
+use repl_cluster::host::journal::{self, ByLevel, Priority};
 use repl_cluster::node::args::usage_text;
 use repl_cluster::witness::enrolment::{BYTES_MAX, Enrolment};
 use tokio::net::{TcpListener, UnixListener};
@@ -144,7 +145,11 @@ pub fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() => {
-            eprintln!("{PROGRAM}: {}; see {PROGRAM} --help", usage_text(&error));
+            let why = usage_text(&error);
+            journal::write(
+                Priority::Error,
+                &format!("{PROGRAM}: {why}; see {PROGRAM} --help\n"),
+            );
             return ExitCode::from(2);
         }
         Err(help) => {
@@ -159,7 +164,7 @@ pub fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(why) => {
-            eprintln!("{PROGRAM}: {why}");
+            journal::write(Priority::Error, &format!("{PROGRAM}: {why}\n"));
             ExitCode::FAILURE
         }
     }
@@ -258,7 +263,7 @@ fn read(file: Option<&Path>) -> Result<Vec<u8>, String> {
 fn serve(dir: &Path, listen: Option<SocketAddr>) -> Result<(), String> {
     let log = NonBlockingBuilder::default().buffered_lines_limit(LOG_LINES_MAX);
     let (writer, _flush_at_exit) = log.finish(io::stderr());
-    let lines = tracing_subscriber::fmt().with_writer(writer);
+    let lines = tracing_subscriber::fmt().with_writer(ByLevel(writer));
     lines.with_ansi(false).with_target(false).init();
     umask(Mode::from_bits_truncate(0o077));
     // Each cluster needs a file, and a socket for each node. A failure leaves the lower limit.

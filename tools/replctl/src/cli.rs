@@ -28,6 +28,7 @@ use repl_base::nodes::room::{Need, Survey};
 use repl_base::nodes::send::{send, send_with_bar};
 use repl_base::nodes::ssh::is_caller_brief;
 use repl_base::system::host::host_name;
+use repl_base::text::{Priority, log};
 use repl_base::ui::bar::{Waiting, Watcher};
 use repl_base::ui::explain;
 use repl_base::ui::help::usage_text;
@@ -92,7 +93,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
             let text =
                 suggest::suggestion(&args, &error).unwrap_or_else(|| usage_text(&error, hint));
             let failure = Failure::Usage(text);
-            eprintln!("replctl: {}", failure.line());
+            log(Priority::Error, &failure.line());
             return failure.exit_code().into();
         }
         Err(help) => {
@@ -112,7 +113,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
             ExitCode::Done.into()
         }
         Err(failure) => {
-            eprintln!("replctl: {}", advice.refusal(&failure));
+            log(Priority::Error, &advice.refusal(&failure));
             failure.exit_code().into()
         }
     }

@@ -199,7 +199,7 @@ impl Host {
         };
         if let Err(error) = history::add(&self.node, &event) {
             eprintln!(
-                "replctl: cannot record the command in {}: {error}",
+                "replctl: warning: cannot record the command in {}: {error}",
                 self.node.events_file().display()
             );
         }

@@ -8,6 +8,7 @@ use argon2::Argon2;
 use argon2::password_hash::phc::PasswordHash;
 use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use repl_base::system::mutex::lock;
+use repl_base::text::{Priority, log};
 use tokio::sync::Semaphore;
 use unicode_normalization::UnicodeNormalization;
 
@@ -80,7 +81,10 @@ impl Logins {
         admitted.map_err(|delayed| {
             if delayed.is_first {
                 let (ip, seconds) = (from.ip, delayed.left.as_secs() + 1);
-                eprintln!("replctl: login refused from {ip}: too many failures, delay {seconds} s");
+                log(
+                    Priority::Warning,
+                    &format!("login refused from {ip}: too many failures, delay {seconds} s"),
+                );
             }
             Refused::Early(delayed.left)
         })
@@ -103,11 +107,15 @@ impl Logins {
                 eprintln!("replctl: login accepted from {ip}: user {name}");
                 return Ok(name.clone());
             }
-            Some((name, _)) => {
-                eprintln!("replctl: login failed from {ip}: wrong password for {name}")
-            }
+            Some((name, _)) => log(
+                Priority::Warning,
+                &format!("login failed from {ip}: wrong password for {name}"),
+            ),
             // The name is not logged, because it may be a password typed into the wrong field.
-            None => eprintln!("replctl: login failed from {ip}: unknown user"),
+            None => log(
+                Priority::Warning,
+                &format!("login failed from {ip}: unknown user"),
+            ),
         }
         lock(&self.throttle).failed(from, guess, Instant::now());
         Err(Refused::Wrong)

@@ -12,7 +12,7 @@ use repl_cluster::admin::protocol::Request;
 use repl_cluster::config::{Config, Failover, Node, Service};
 use repl_cluster::manager::admin::placement::{Attachments, Orders};
 use repl_cluster::manager::admin::service::ServiceView;
-use repl_service::{Clock, say};
+use repl_service::{Clock, say, warn};
 use supervisor::{Action, Cleanup, Kind, Moment, Observation, Run, Settings, Supervisor};
 
 use super::control::Control;
@@ -252,6 +252,7 @@ impl<'a> Driver<'a> {
     fn act(&mut self, action: Action) {
         match action {
             Action::Log(line) => say(&line),
+            Action::Warn(line) => warn(&line),
             Action::Promote(timeout) => {
                 let request = Request::Promote {
                     timeout_ms: reporter::millis(timeout),
@@ -292,7 +293,7 @@ impl<'a> Driver<'a> {
             let (config, node, begin) = (self.config.clone(), self.node.clone(), self.begin_move);
             let work = move || {
                 if let Err(failure) = begin(&config, &node, &to, idle) {
-                    say(&failure.line());
+                    warn(&failure.line());
                 }
             };
             self.mover = step::spawn("move", work).ok();
@@ -310,7 +311,7 @@ impl<'a> Driver<'a> {
             let why = self
                 .successor
                 .execute(&State { service, memory }, &self.service);
-            say(&why);
+            warn(&why);
             let _ = failed.send(why);
         }
     }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use repl_cluster::config::Node;
-use repl_service::{Clock, say};
+use repl_service::{Clock, warn};
 use repl_volume::attach::flush;
 use repl_volume::attach::leftovers::{self, FLUSH_TIMEOUT};
 use supervisor::{Cleanup, Moment};
@@ -56,7 +56,7 @@ impl Leftovers {
                 self.step = thread.map_or(Step::Done, Step::Flushing);
             }
             Step::Flushing(thread) if thread.is_finished() => {
-                let thread = self.spawn(|socket| leftovers::remove(socket, &say));
+                let thread = self.spawn(|socket| leftovers::remove(socket, &warn));
                 self.step = thread.map_or(Step::Done, |thread| Step::Removing(thread, now));
             }
             Step::Removing(thread, _) if thread.is_finished() => self.step = Step::Done,

@@ -92,7 +92,7 @@ impl Managed {
         ) {
             let node = self.node.clone();
             if let Err(why) = step::spawn("thaw", move || thaw(&node)) {
-                repl_service::say(&why);
+                repl_service::warn(&why);
             }
         }
         let result = match &mut self.kind {
@@ -183,7 +183,7 @@ fn thaw(node: &Node) {
         let mut thaw = std::process::Command::new("fsfreeze");
         thaw.arg("--unfreeze").arg(&point);
         if step::run(&mut thaw, Duration::MAX, &|| false).code == Some(0) {
-            repl_service::say(&repl_volume::attach::leftovers::thaw_warning(&point));
+            repl_service::warn(&repl_volume::attach::leftovers::thaw_warning(&point));
         }
     }
 }

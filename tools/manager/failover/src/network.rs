@@ -21,12 +21,13 @@ use std::time::Duration;
 
 use repl_base::system::mutex::lock;
 use repl_base::system::step;
+use repl_base::text::{self, Priority};
 use repl_cluster::admin::hardware::HardwareAddress;
 use repl_cluster::config::{Config, Node};
 use repl_cluster::manager::admin::placement::Attachments;
 use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::filter::Filter;
-use repl_service::{Clock, groups, processes, say};
+use repl_service::{Clock, groups, processes};
 use supervisor::Moment;
 
 use changes::Changes;
@@ -249,7 +250,7 @@ impl Network {
     pub(super) fn kill_units(&mut self) {
         let units = lock(&self.shared).units();
         if let Err(why) = processes::kill(&units) {
-            log(why);
+            log_fault(why);
         }
     }
 }
@@ -270,15 +271,21 @@ impl Drop for Network {
 }
 
 /// The queue of [`log`]. Its first use starts the thread that prints it.
-static LINES: LazyLock<SyncSender<String>> = LazyLock::new(|| {
-    let (sender, lines) = sync_channel::<String>(LOG_LINES_MAX);
-    let _ = step::spawn("log", move || lines.iter().for_each(|line| say(&line)));
+static LINES: LazyLock<SyncSender<(Priority, String)>> = LazyLock::new(|| {
+    let (sender, lines) = sync_channel(LOG_LINES_MAX);
+    let print = |(priority, line): (_, String)| text::log(priority, &line);
+    let _ = step::spawn("log", move || lines.iter().for_each(print));
     sender
 });
 
 /// Logs a line from another thread, because a full log must not delay the silence.
 fn log(line: String) {
-    let _ = LINES.try_send(line);
+    let _ = LINES.try_send((Priority::Info, line));
+}
+
+/// Like [`log`], for a line that is a warning in systemd's journal.
+fn log_fault(line: String) {
+    let _ = LINES.try_send((Priority::Warning, line));
 }
 
 /// Attaches the filter to the units. Fails if one of their processes runs without it.

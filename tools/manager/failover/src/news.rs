@@ -19,7 +19,7 @@ use repl_cluster::config::{Config, Node};
 use repl_cluster::host::ticks;
 use repl_cluster::manager::admin::service::ServiceView;
 use repl_service::pidfd::Process;
-use repl_service::{Clock, say};
+use repl_service::{Clock, warn};
 use supervisor::{Moment, NodeView};
 
 use super::observe::{self, Answer};
@@ -192,10 +192,10 @@ impl Asked {
         match Task::spawn("asked", move || {
             // After a crash of `repld`, a late request would lose the calls to another host.
             priority::raise_thread();
-            send().unwrap_or_else(|failure| say(&failure.line()))
+            send().unwrap_or_else(|failure| warn(&failure.line()))
         }) {
             Ok(task) => self.0 = Some(task),
-            Err(why) => say(&why),
+            Err(why) => warn(&why),
         }
     }
 

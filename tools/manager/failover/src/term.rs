@@ -6,7 +6,7 @@ use std::sync::Arc;
 use repl_cluster::admin::remote;
 use repl_cluster::config::{Config, Node};
 use repl_service::pidfd::Process;
-use repl_service::say;
+use repl_service::warn;
 
 use super::observe::Answer;
 
@@ -37,7 +37,7 @@ pub(super) fn report_exit(config: &Config, node: &Node, epoch: u64) {
         let (config, node, other) = (config.clone(), node.clone(), other.clone());
         let tell = move || {
             if let Err(error) = remote::tell_end(&config, &node, &other, epoch) {
-                say(&format!(
+                warn(&format!(
                     "could not tell a peer, which will wait for the lease: {error}"
                 ));
             }

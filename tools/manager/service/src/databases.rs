@@ -27,7 +27,7 @@ use crate::view::Host;
 use crate::view::processes::pids_in;
 use crate::view::sockets::{self, UnixListeners};
 use crate::view::units::Watch;
-use crate::{groups, processes, say, units};
+use crate::{groups, processes, units, warn};
 
 /// One wait for an answer, and the pause between two looks at the process.
 const WAIT: Duration = Duration::from_secs(5);
@@ -55,7 +55,7 @@ pub fn is_database(unit: &str) -> bool {
 impl Databases {
     pub fn among(listed: &[String]) -> Self {
         Self {
-            units: Watch::start(listed, |why| say(&why), |_| ()),
+            units: Watch::start(listed, |why| warn(&why), |_| ()),
             members: None,
             asked: BTreeMap::new(),
         }

@@ -57,6 +57,11 @@ pub fn say(text: &str) {
     eprintln!("replctl: {}", repl_base::text::line(text));
 }
 
+/// Like [`say`], for a fault. The line is a warning in systemd's journal.
+pub fn warn(text: &str) {
+    repl_base::text::log(repl_base::text::Priority::Warning, text);
+}
+
 /// Returns `text` as one part of a path, a query or a row of FreeSWITCH.
 fn percent_encoded(text: &str) -> String {
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');

@@ -15,7 +15,7 @@ use supervisor::UnitState;
 use super::{containers, lingering};
 use crate::view::ServiceUnits;
 use crate::view::units::show;
-use crate::{groups, say};
+use crate::{groups, say, warn};
 
 /// How long systemd may take to answer, or stay unreachable as during `daemon-reexec`.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -71,7 +71,7 @@ pub fn reload() -> Result<(), String> {
 /// Has running units read their settings again. Not every unit can do that.
 pub fn reload_each(units: &[String]) {
     if let Err(why) = systemd::run(&["reload"], units, ANSWER_TIMEOUT, &|| false) {
-        say(&why);
+        warn(&why);
     }
 }
 
@@ -116,7 +116,7 @@ pub fn start(name: &String, cancel: Cancel<'_>) -> Result<(), String> {
         // `systemctl` also fails if it loses systemd, and the unit may still be starting.
         let is_stopped = are_stopped(unit, cancel);
         if is_stopped || began.elapsed() > ANSWER_TIMEOUT {
-            say(&why);
+            warn(&why);
             let cause = is_stopped.then(|| unusable(unit).ok()?.pop()).flatten();
             return Err(cause.unwrap_or_else(|| format!("{name} did not start")));
         }

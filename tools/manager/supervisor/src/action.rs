@@ -9,6 +9,8 @@ use crate::{Access, Call, Moment, Route};
 pub enum Action {
     /// Writes a line to the log.
     Log(String),
+    /// Writes a line about a fault to the log.
+    Warn(String),
     /// Requests a promotion, with this time-out.
     Promote(Duration),
     /// Requests a forced demotion, which also ends an open promotion.

@@ -393,4 +393,8 @@ impl Supervisor {
     fn log(&mut self, line: impl Into<String>) {
         self.actions.push(Action::Log(line.into()));
     }
+
+    fn warn(&mut self, line: impl Into<String>) {
+        self.actions.push(Action::Warn(line.into()));
+    }
 }

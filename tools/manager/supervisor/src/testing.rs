@@ -149,7 +149,7 @@ impl Bench {
             self.machine.assert_deadline(&taken);
             for action in taken {
                 self.obey(&action);
-                if let Action::Log(line) = action {
+                if let Action::Log(line) | Action::Warn(line) = action {
                     self.log.push(line);
                 } else if !actions.contains(&action) {
                     actions.push(action);

@@ -3,6 +3,9 @@
 
 use std::io::Write;
 
+use repl_cluster::host::journal;
+pub use repl_cluster::host::journal::Priority;
+
 /// Replaces the standard macro, so that no message can act on a terminal. Other crates get it with
 /// `#[macro_use] extern crate repl_base`.
 #[macro_export]
@@ -11,9 +14,22 @@ macro_rules! eprintln {
     ($($words:tt)+) => { $crate::text::to_stderr(&(format!($($words)+) + "\n")) };
 }
 
-/// Writes `text` to stderr, escaped as by [`lines`].
+/// Writes `text` to stderr, escaped as by [`lines`]. A message that begins with `PROGRAM: warning: `
+/// is a warning in systemd's journal too.
 pub fn to_stderr(text: &str) {
-    styled_to_stderr(&lines(text));
+    journal::write(priority_of(text), &lines(text));
+}
+
+fn priority_of(text: &str) -> Priority {
+    match text.split_once(": ") {
+        Some((_, message)) if message.starts_with("warning: ") => Priority::Warning,
+        _ => Priority::Info,
+    }
+}
+
+/// Writes one line of `replctl` to stderr, with that priority in systemd's journal.
+pub fn log(priority: Priority, message: &str) {
+    journal::write(priority, &format!("replctl: {}\n", line(message)));
 }
 
 /// Like [`to_stderr`], for text with escape sequences of our own. The caller escapes all other text.
@@ -59,6 +75,12 @@ mod tests {
     fn a_name_neither_moves_the_cursor_nor_begins_a_line() {
         assert_eq!(line(NAME), r"Büro\u001b[2J\u000d\u009b\u202e\u000aok");
         assert_eq!(lines(NAME).lines().count(), 2);
+    }
+
+    #[test]
+    fn only_the_label_after_the_program_makes_a_warning() {
+        assert_eq!(priority_of("replctl: warning: a"), Priority::Warning);
+        assert_eq!(priority_of("replctl: fsck: warning: a"), Priority::Info);
     }
 
     #[test]

@@ -220,7 +220,7 @@ impl Host {
         let ask =
             |c: &mut Cluster, command| c.up(me).then(|| (c.admin(me, command), c.nodes[me].boot));
         match *action {
-            Action::Log(_) | Action::Reload(_) => {}
+            Action::Log(_) | Action::Warn(_) | Action::Reload(_) => {}
             Action::CountCalls => driver.is_counting = true,
             Action::Call(call) => {
                 let open = driver.program.replace(Program::start(call, c.now));

@@ -33,8 +33,8 @@ use repl_service::files::store::Store;
 use repl_service::files::summary::write_private;
 use repl_service::processes::has_package_manager;
 use repl_service::record::Record;
-use repl_service::say;
 use repl_service::view::units::Watch;
+use repl_service::{say, warn};
 
 /// The longest that the carried files delay a start or a stop.
 const PASS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -242,7 +242,7 @@ impl Files {
         let files = Arc::clone(self);
         let units = Watch::start(
             listed,
-            |why| say(&why),
+            |why| warn(&why),
             move |units| {
                 lock(&files.inbox).members.set_units(units);
                 files.footprint_worker.wake();

@@ -18,7 +18,7 @@ use repl_base::system::systemd::{UNITS_DIR, quoted};
 use repl_cluster::config::{Config, Node};
 use repl_cluster::host::{bounded, durable};
 use repl_service::record::Record;
-use repl_service::{containers, filter, groups, say, units};
+use repl_service::{containers, filter, groups, say, units, warn};
 
 use super::{recovery, storage};
 
@@ -211,13 +211,15 @@ pub fn run_gate(unit: &str, file: &Path, run_dir: &Path) -> u8 {
 
 /// Puts a line into the unit's journal, also if the unit discards its output or sends it to a file.
 fn log_for(unit: &str, line: &str) {
-    say(line);
+    warn(line);
     // systemd connects a unit's output to the journal with a socket.
     if fs::metadata("/proc/self/fd/2").is_ok_and(|stderr| stderr.file_type().is_socket()) {
         return;
     }
     // This process may end before journald has looked up its unit.
-    let entry = format!("SYSLOG_IDENTIFIER=replctl\nOBJECT_SYSTEMD_UNIT={unit}\nMESSAGE={line}\n");
+    let entry = format!(
+        "SYSLOG_IDENTIFIER=replctl\nPRIORITY=4\nOBJECT_SYSTEMD_UNIT={unit}\nMESSAGE={line}\n"
+    );
     let _ = UnixDatagram::unbound().and_then(|socket| {
         socket.set_nonblocking(true)?;
         socket.send_to(entry.as_bytes(), "/run/systemd/journal/socket")

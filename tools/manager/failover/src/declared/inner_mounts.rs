@@ -12,7 +12,7 @@ use repl_base::system::paths::entries_in;
 use repl_base::system::step;
 use repl_cluster::host::mount_table::Mount;
 use repl_service::record::Record;
-use repl_service::{say, shares};
+use repl_service::{say, shares, warn};
 
 /// The longest that one step for a share delays a start or stop. Its server may be down.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -110,7 +110,7 @@ fn is_volume(record: &Record, mount: &Mount) -> bool {
 
 fn place(copy: Unplaced, point: &Path) -> io::Result<()> {
     let below = match copy.is_dir() {
-        true => Anchor::claim(point, 0o755, &say)?,
+        true => Anchor::claim(point, 0o755, &warn)?,
         false => Anchor::open(point)?,
     };
     if entries_in(below.path()).next().is_some() {

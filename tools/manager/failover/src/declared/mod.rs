@@ -36,7 +36,7 @@ use repl_cluster::manager::admin::service::{Phase, ServiceReport};
 use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::audit::watch::Watch;
 use repl_service::record::Record;
-use repl_service::{Clock, say, units};
+use repl_service::{Clock, say, units, warn};
 use supervisor::{Action, Cleanup, End, Exposure, Moment, ObservedService, Silence};
 
 use super::service::Passed;
@@ -179,7 +179,7 @@ impl DeclaredService {
             }
             (Action::Reload(names), _) => {
                 if let Err(why) = step::spawn("reload", move || units::reload_each(&names)) {
-                    say(&why);
+                    warn(&why);
                 }
             }
             (Action::Kill, _) => self.network.kill_units(),

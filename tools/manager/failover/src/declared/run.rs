@@ -10,7 +10,7 @@ use repl_cluster::host::ticks;
 use repl_service::audit::watch::{Watch, sweep};
 use repl_service::record::Record;
 use repl_service::units::{self, FAILED_GRACE};
-use repl_service::{Clock, say};
+use repl_service::{Clock, say, warn};
 use repl_volume::attach;
 use supervisor::{Moment, Probe};
 
@@ -212,7 +212,7 @@ impl Run {
         let have_stopped = (!is_late() && units::stop(units, grace, &is_late)) || {
             // A process that waits for a device cannot die, and its last writes must not arrive.
             fail_devices_if_discarded();
-            say("killing the units");
+            warn("killing the units");
             units::kill(units, Duration::ZERO, &|| false)
         };
         fail_devices_if_discarded();
@@ -238,7 +238,7 @@ impl Run {
         drop(shares);
         // A process that waits for a device ends only now.
         if !have_stopped && !units::kill(units, KILLED_TIMEOUT, &|| false) {
-            say("the units have not stopped, but have neither the volumes nor the network");
+            warn("the units have not stopped, but have neither the volumes nor the network");
         }
         if !self.record.points.is_empty() {
             watchers::follow_stop(&self.record.declared);

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use repl_base::system::programs::wait_until;
 use repl_base::system::step::{self, Cancel};
 use repl_cluster::manager::config::service::ServiceConfig;
-use repl_service::{say, units};
+use repl_service::{say, units, warn};
 use supervisor::Probe;
 
 use super::exchange::Exchange;
@@ -54,7 +54,7 @@ pub(super) fn start_all(
                     .spawn(move |job| job.start_each(began));
                 break;
             }
-            Err(why) => say(&why),
+            Err(why) => warn(&why),
             Ok(()) => {}
         }
     }
@@ -120,7 +120,7 @@ impl Job {
 
     fn spawn(self, work: impl FnOnce(&Self) + Send + 'static) {
         if let Err(why) = step::spawn("restart", move || work(&self)) {
-            say(&why);
+            warn(&why);
         }
     }
 
@@ -140,7 +140,7 @@ impl Job {
             if let Err(why) = start(unit, &self.exchange, &gives_up)
                 && !gives_up()
             {
-                say(&why);
+                warn(&why);
             }
             self.release(|name| name == unit);
         }

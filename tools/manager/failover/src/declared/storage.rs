@@ -17,7 +17,7 @@ use repl_cluster::manager::config::service::VolumeMount;
 use repl_cluster::node::attached::stopped::is_stopped;
 use repl_service::record::{Point, Record};
 use repl_service::uncopied::Uncopied;
-use repl_service::{manifest, say};
+use repl_service::{manifest, say, warn};
 use repl_volume::{attach, mount};
 use supervisor::Claim;
 
@@ -47,7 +47,7 @@ pub(super) fn set_up(
         let block = resolved(&device)?;
         let mut place = |option: &str, source: &Path, path: &Path| {
             // A link in the way must neither redirect the mount nor stop a failover.
-            let dir = Anchor::claim(path, 0o755, &say)
+            let dir = Anchor::claim(path, 0o755, &warn)
                 .map_err(|error| format!("cannot create {}: {error}", path.display()))?;
             let point = Point {
                 path: dir.real().to_owned(),
@@ -264,7 +264,7 @@ pub(super) fn unmount(record: &Record, cancel: Cancel<'_>) {
         let mut thaw = Command::new("fsfreeze");
         thaw.arg("--unfreeze").arg(mounted.path());
         if step::run(&mut thaw, UNLIMITED, cancel).code == Some(0) {
-            say(&attach::leftovers::thaw_warning(&point.path));
+            warn(&attach::leftovers::thaw_warning(&point.path));
         }
         let _ = mounted.unmount(UNLIMITED, cancel);
     }
@@ -281,7 +281,7 @@ pub(super) fn detach(node: &Node, record: &Record) {
         .mounts
         .iter()
         .map(|mount| mount.volume.as_str());
-    attach::leftovers::remove_devices(&node.nbd_socket(), volumes.zip(&record.devices), &say);
+    attach::leftovers::remove_devices(&node.nbd_socket(), volumes.zip(&record.devices), &warn);
 }
 
 #[cfg(test)]

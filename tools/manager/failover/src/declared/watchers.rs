@@ -22,8 +22,8 @@ use repl_base::system::systemd::{self, Properties, Property, SYSTEMCTL};
 use repl_cluster::admin::Code;
 use repl_cluster::admin::problem::Problem;
 use repl_cluster::manager::config::service::ServiceConfig;
-use repl_service::say;
 use repl_service::systems::roots;
+use repl_service::{say, warn};
 
 use super::exchange::Exchange;
 
@@ -183,7 +183,7 @@ pub(super) fn follow_stop(service: &ServiceConfig) {
 
 fn in_background(work: impl FnOnce() + Send + 'static) {
     if let Err(why) = step::spawn("watchers", work) {
-        say(&why);
+        warn(&why);
     }
 }
 
@@ -333,7 +333,7 @@ fn lift_bans_of_probe() {
             "warning: the jail {name} of fail2ban has banned the probe: add {} to its ignoreip",
             PROBE_SOURCES.join(" ")
         ));
-        exempt_probe(name).unwrap_or_else(|why| say(&why));
+        exempt_probe(name).unwrap_or_else(|why| warn(&why));
     }
 }
 

@@ -16,7 +16,7 @@ use repl_cluster::admin::hardware::HardwareAddress;
 use socket2::Socket;
 
 use super::interfaces::{self, Interface};
-use super::{Permit, lock, log};
+use super::{Permit, lock, log_fault};
 
 type Mac = [u8; 6];
 
@@ -86,7 +86,7 @@ fn announce_while(
         };
         if let (Err(error), false) = (&result, std::mem::replace(&mut has_failed, result.is_err()))
         {
-            log(format!(
+            log_fault(format!(
                 "cannot announce {ip} on {}: {error}",
                 interface.name
             ));

@@ -32,7 +32,7 @@ use rustix::process::{WaitOptions, waitpid};
 use serde::{Deserialize, Serialize};
 use supervisor::Moment;
 
-use super::{Shared, addresses, log};
+use super::{Shared, addresses, log_fault};
 pub use process::run_silencer;
 
 /// The environment variable with the admin socket. Silencers of all versions find each other by it.
@@ -189,7 +189,7 @@ impl Silencer {
         match self.state {
             State::Running { unanswered } if sent.is_ok() && unanswered < UNANSWERED_MAX => {}
             State::Running { .. } => {
-                log("the silencer does not answer: starting another".to_owned());
+                log_fault("the silencer does not answer: starting another".to_owned());
                 self.launch(1, now);
             }
             State::Inherited | State::Released => self.launch(1, now),
@@ -246,7 +246,7 @@ impl Silencer {
         if let Err(why) = step::spawn("silencer", move || {
             run(&admin_socket, &token, has_scope, &ask)
         }) {
-            log(why);
+            log_fault(why);
         }
     }
 }

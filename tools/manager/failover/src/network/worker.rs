@@ -17,7 +17,7 @@ use super::addresses::{self, Addresses};
 use super::changes::Changes;
 use super::source::{self, Source};
 use super::strays::Strays;
-use super::{Exposure, Goal, Permit, Seen, Shared, interfaces, lock, log, not_added};
+use super::{Exposure, Goal, Permit, Seen, Shared, interfaces, lock, log_fault, not_added};
 
 /// The pause between two passes while nothing changes. A lost event delays a pass this long.
 const IDLE_PAUSE: Duration = Duration::from_secs(30);
@@ -137,7 +137,7 @@ impl Worker {
         if let Some(why) = &seen.impairment
             && seen.impairment != shared.seen.impairment
         {
-            log(format!("warning: {why}"));
+            log_fault(format!("warning: {why}"));
         }
         shared.seen = seen;
         drop(shared);

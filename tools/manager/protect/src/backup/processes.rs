@@ -4,7 +4,7 @@
 //! is killed, the other ends the command and removes the mounts.
 
 use std::ffi::{OsStr, OsString};
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus};
 use std::sync::atomic::Ordering;
@@ -27,7 +27,7 @@ const WORKER_GRACE: Duration = Duration::from_secs(60);
 
 /// Prints to stderr, because stdout belongs to the command. A closed terminal is no error.
 pub(super) fn say(text: &str) {
-    let _ = writeln!(io::stderr(), "replctl: {}", repl_base::text::lines(text));
+    eprintln!("replctl: {text}");
 }
 
 pub(super) fn failed(error: impl Into<io::Error>) -> Failure {

@@ -28,7 +28,7 @@ use super::places::{Table, is_standby};
 use super::processes;
 use crate::view::Host;
 use crate::view::processes::{Handle, group_of, started_at, unit_in, uptime};
-use crate::{filter, groups, say};
+use crate::{filter, groups, say, warn};
 
 const PROGRAMS: [&str; 2] = ["/usr/sbin/asterisk", "/usr/local/sbin/asterisk"];
 /// The pauses before each search after a start. A process gets its name after the event.
@@ -249,7 +249,7 @@ fn catch(declared: &ServiceConfig, run_dir: &Path) {
                         "replctl: {text}; replctl status --all shows that host"
                     );
                 }
-                say(&text);
+                warn(&text);
             }
             // A server with a socket stays outside, so that the audit reports it.
             Some(record)
@@ -259,7 +259,9 @@ fn catch(declared: &ServiceConfig, run_dir: &Path) {
             {
                 match adopt(stat.pid, &root, run_dir) {
                     Ok(()) => say(&format!("moved {label} into {FREEPBX_UNIT}")),
-                    Err(error) => say(&format!("cannot move {label} into {FREEPBX_UNIT}: {error}")),
+                    Err(error) => {
+                        warn(&format!("cannot move {label} into {FREEPBX_UNIT}: {error}"))
+                    }
                 }
             }
             _ => {}

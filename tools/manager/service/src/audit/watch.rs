@@ -26,7 +26,7 @@ use super::open_files::OpenFiles;
 use super::pace::Pace;
 use super::places::is_standby;
 use super::{Finding, Scene, Scope, Stance, Subject, asterisk, evict, finding, paths};
-use crate::say;
+use crate::{say, warn};
 
 /// The pause between two audits. After a change it is short, and then doubles.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -55,7 +55,7 @@ pub fn sweep(record: &Record, grace: Duration, is_late: Cancel<'_>) {
     let mut labels = Vec::from_iter(strays.iter().map(|stray| &stray.label));
     labels.dedup();
     for label in labels {
-        say(&format!("stopping {label}, which runs without its unit"));
+        warn(&format!("stopping {label}, which runs without its unit"));
     }
     evict(&strays, grace, is_late);
 }
@@ -282,15 +282,15 @@ impl Watcher {
         if run.is_some_and(|run| container.has_project_among(&run.declared.units)) {
             return;
         }
-        container.disable().unwrap_or_else(|why| say(&why));
+        container.disable().unwrap_or_else(|why| warn(&why));
         let _stopping = lock(&STOPPING);
         if container.is_running() && is_standby(&self.declared, &self.run_dir) {
             let name = container.name();
-            say(&format!(
+            warn(&format!(
                 "stopping the container {}: the service does not run on this host",
                 name.name
             ));
-            name.kill().unwrap_or_else(|why| say(&why));
+            name.kill().unwrap_or_else(|why| warn(&why));
         }
     }
 }

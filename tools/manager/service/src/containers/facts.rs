@@ -19,8 +19,8 @@ use super::project::files::{self, Sources};
 use super::{Container, Engine, Project, images, obstacle_cache, of_engines, short_id};
 use crate::files::carry;
 use crate::files::class::is_below;
-use crate::say;
 use crate::systems::roots;
+use crate::warn;
 
 /// The pause that collects the events of one command.
 const REST: Duration = Duration::from_millis(200);
@@ -115,7 +115,7 @@ impl Observer {
             {
                 project
                     .record_units(&run.declared.units)
-                    .unwrap_or_else(|why| say(&why));
+                    .unwrap_or_else(|why| warn(&why));
             }
             let blueprint = match Blueprint::load(&project) {
                 // A standby needs its copy only to sort the images.

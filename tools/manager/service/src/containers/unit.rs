@@ -17,7 +17,7 @@ use repl_cluster::host::path_watch::PathWatch;
 use super::super::record::Record;
 use super::{Container, DOCKER_UNIT, Engine, Name, Project, id_in, project};
 use crate::pidfd::Process;
-use crate::{filter, groups, say};
+use crate::{filter, groups, warn};
 
 /// Has a file for each unit, with one control group on each line.
 pub(super) const GROUPS_DIR: &str = "/run/replicator-containers";
@@ -123,7 +123,7 @@ pub fn main(unit: &str) -> u8 {
             )),
         }
     });
-    result.inspect_err(|why| say(why)).is_err().into()
+    result.inspect_err(|why| warn(why)).is_err().into()
 }
 
 fn run(name: &Name, must_stop: &dyn Fn() -> bool) -> Result<(), String> {
@@ -132,7 +132,7 @@ fn run(name: &Name, must_stop: &dyn Fn() -> bool) -> Result<(), String> {
     while !must_stop() {
         let outcome = match name.find() {
             Ok(Some(container)) if predates_mounts(unit, &container) => {
-                say("stopping the container, which has started on this host's own files");
+                warn("stopping the container, which has started on this host's own files");
                 name.kill()
                     .and(Err("the container does not stop".to_owned()))
             }
@@ -235,7 +235,7 @@ fn follow(container: &Container, must_stop: &dyn Fn() -> bool) -> Result<(), Str
     let mut process = Process::open(container.state.pid);
     publish(&container.name().unit(), from_ref(container))?;
     report_ready();
-    container.disable().unwrap_or_else(|why| say(&why));
+    container.disable().unwrap_or_else(|why| warn(&why));
     while !must_stop() {
         if process.as_ref().is_err_and(shortage::explains) {
             sleep(RETRY_PAUSE);

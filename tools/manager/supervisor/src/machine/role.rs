@@ -69,7 +69,7 @@ impl Supervisor {
         {
             self.actions.push(request);
             self.permission.on_promotion();
-            return self.log(if returns {
+            return self.warn(if returns {
                 "repld is back, and the service waits for it: promoting this node again"
             } else {
                 "there is no Primary, and this node has the newest data: promoting it"
@@ -91,7 +91,7 @@ impl Supervisor {
     /// Stops the service, demotes this node, and gives other nodes priority for a while.
     pub(super) fn give_up(&mut self, why: &str) {
         let seconds = REST.as_secs();
-        self.log(format!(
+        self.warn(format!(
             "{why}: demoting this node, and leaving the service to other nodes for {seconds} s"
         ));
         self.candidacy.rest_until(self.seen.now.after(REST));
@@ -129,7 +129,7 @@ impl Supervisor {
             .filter(|_| lacks_gateway || lacks_link)
         {
             (self.without_gateway, self.without_link) = Default::default();
-            self.log(format!(
+            self.warn(format!(
                 "the phones' network reaches {to}, but not this host: moving the service"
             ));
             self.actions.push(Action::MoveTo(to));
@@ -166,7 +166,7 @@ impl Supervisor {
         let (is_idle, runs_elsewhere, now) = (self.is_idle(), self.runs_elsewhere(), self.seen.now);
         self.retreat.follow_peers(runs_elsewhere, now);
         if let Some(action) = self.retreat.step(host, is_idle, now) {
-            self.log("this host has failed before, and lacks a port of the phones: there is no call, so the service moves");
+            self.warn("this host has failed before, and lacks a port of the phones: there is no call, so the service moves");
             self.actions.push(action);
         }
     }

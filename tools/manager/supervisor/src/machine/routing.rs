@@ -19,7 +19,9 @@ impl Supervisor {
         let (route, had_fault) = (self.provider.route(), self.provider.lacks_access());
         self.provider.on_reply(reply, self.seen.now);
         match (had_fault, self.provider.access()) {
-            (false, Access::Fails(why)) => self.log(format!("the provider's program fails: {why}")),
+            (false, Access::Fails(why)) => {
+                self.warn(format!("the provider's program fails: {why}"))
+            }
             (true, Access::Works) => self.log("the provider's program works again"),
             _ => {}
         }
@@ -27,7 +29,7 @@ impl Supervisor {
             (Route::Here, Route::Elsewhere) => {
                 let cause = "the provider stopped routing the address to this host";
                 self.outages.interrupt(cause, Remedy::Continued);
-                self.log(cause);
+                self.warn(cause);
             }
             (Route::Elsewhere | Route::Unconfirmed, Route::Here) => {
                 self.log("the provider routes the address to this host")
@@ -100,7 +102,7 @@ impl Supervisor {
             && let Some(to) = to
         {
             self.without_route = Default::default();
-            self.log(format!(
+            self.warn(format!(
                 "{to} has the provider's address, and this host cannot take it: moving the service"
             ));
             self.actions.push(Action::MoveTo(to));

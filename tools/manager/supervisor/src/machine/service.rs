@@ -53,7 +53,10 @@ impl Supervisor {
         if is_unit && self.permission.excuses_inactive_unit(self.seen.now) {
             return;
         }
-        self.log(&end.how);
+        match self.state {
+            State::Serving(_) => self.warn(&end.how),
+            _ => self.log(&end.how),
+        }
         match self.state {
             State::Serving(_) if end.had_started => self.fail(&end.how, "the service has ended"),
             State::Serving(_) => self.fail(&end.how, "the service cannot be started"),
@@ -70,12 +73,12 @@ impl Supervisor {
         self.interrupt(how);
         let pause = self.is_declared().then(|| self.permission.on_failure(now));
         if self.in_maintenance() {
-            self.log(format!(
+            self.warn(format!(
                 "{what}: it stays stopped, because maintenance is on"
             ));
         } else if let Some(pause) = pause {
             let seconds = pause.as_secs();
-            self.log(format!(
+            self.warn(format!(
                 "{what}: trying again in {seconds} s, unless another host can run it"
             ));
         } else {
@@ -186,12 +189,12 @@ impl Supervisor {
         if self.is_declared() {
             self.state = State::Silenced(self.silence(epoch));
             self.outages.interrupt(cause, Remedy::Continued);
-            self.log(format!(
+            self.warn(format!(
                 "{cause}: silencing the service until this node has a lease again"
             ));
         } else {
             self.stop(Reason::NoLease, Then::Stay);
-            self.log(format!("{cause}: stopping the service"));
+            self.warn(format!("{cause}: stopping the service"));
         }
     }
 
@@ -221,12 +224,10 @@ impl Supervisor {
         let before = self.health.trouble().map(str::to_owned);
         let verdicts = self.health.judge(&check, &context, now);
         if self.health.trouble() != before.as_deref() {
-            self.log(
-                self.health
-                    .trouble()
-                    .unwrap_or("the service is up")
-                    .to_owned(),
-            );
+            match self.health.trouble().map(str::to_owned) {
+                Some(trouble) => self.warn(trouble),
+                None => self.log("the service is up"),
+            }
         }
         for verdict in verdicts {
             match verdict {
@@ -239,7 +240,7 @@ impl Supervisor {
                     self.actions.push(Action::Reload(units));
                 }
                 Verdict::Revive(unit, why) => {
-                    self.log(format!(
+                    self.warn(format!(
                         "{why}: starting it again; the other units keep running"
                     ));
                     self.actions.push(Action::Restart(vec![unit]));
@@ -331,7 +332,7 @@ impl Supervisor {
             _ => reason.cause().to_owned(),
         };
         self.interrupt(&cause);
-        self.log(format!(
+        self.warn(format!(
             "{cause}: failing the service's devices, and killing it"
         ));
         self.state = State::Stopping(Manner::Discarded(silenced), then);

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::Write;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -73,13 +72,12 @@ pub fn kill(spared: &[Pid]) {
         if last_new.elapsed() >= EXIT_TIMEOUT {
             if !refused.is_empty() {
                 let pids = refused.join(" ");
-                // Unlike `say`, this does not panic when the reader of the log is gone.
-                let _ = writeln!(
-                    std::io::stderr(),
-                    "replctl: cannot kill processes of the service that belong to another user; \
+                let text = format!(
+                    "cannot kill processes of the service that belong to another user; \
                      they may still run when another host starts the service. Run sudo kill \
                      -KILL {pids}, and run auto-failover as root"
                 );
+                crate::text::log(crate::text::Priority::Error, &text);
             }
             return;
         }

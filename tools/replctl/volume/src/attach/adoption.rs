@@ -118,7 +118,9 @@ fn take_lease(socket: &Path, candidate: &Candidate) -> Result<Lease, Outcome> {
             return Outcome::Later;
         }
         let name = &candidate.setup.name;
-        eprintln!("replctl: /dev/{name} gets no holder, and fails when repld restarts: {error}");
+        eprintln!(
+            "replctl: warning: /dev/{name} gets no holder, and fails when repld restarts: {error}"
+        );
         Outcome::Settled
     })
 }

@@ -94,7 +94,7 @@ impl Device {
         let stat = bounded::text(nbd_device::attribute(&real(&self.path), "stat"));
         let stat = stat.unwrap_or_default();
         if self.stall.length(true, &stat, now) >= PATIENCE {
-            eprintln!("replctl: {shown} does not answer, so its unwritten data is lost");
+            eprintln!("replctl: warning: {shown} does not answer, so its unwritten data is lost");
             let _ = super::detach(&DetachArgs {
                 device: self.path.clone(),
                 force: true,
@@ -129,7 +129,9 @@ impl Device {
         };
         for pid in users {
             let name = processes::name(pid).unwrap_or_default();
-            eprintln!("replctl: sending {signal} to {name} ({pid}), which still uses {shown}");
+            eprintln!(
+                "replctl: warning: sending {signal} to {name} ({pid}), which still uses {shown}"
+            );
             let _ = kill(Pid::from_raw(pid), signal);
         }
         (self.sent, self.idle_since) = (Some(signal), Some(now));

@@ -253,7 +253,7 @@ fn apply(file: &Path, plan: &Plan) -> Result<(), Failure> {
     }
     if let Some(initramfs) = scanners::Initramfs::find(file).filter(|_| plan.releases_disk) {
         let command = initramfs.command();
-        eprintln!("replctl: the initramfs may still hide a former store: run {command}");
+        eprintln!("replctl: warning: the initramfs may still hide a former store: run {command}");
     }
     udevadm(&["control", "--reload"], &[])?;
     // Without a device, the command would affect all of them.

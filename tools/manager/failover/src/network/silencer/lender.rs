@@ -23,7 +23,7 @@ use repl_base::system::mutex::lock;
 use repl_service::Clock;
 use supervisor::Moment;
 
-use super::super::{LINES, log};
+use super::super::{LINES, log, log_fault};
 
 /// Long enough to leave a lock, and short beside the 20 ms between two packets of audio.
 const LOAN_TIME: Duration = Duration::from_millis(2);
@@ -107,7 +107,9 @@ impl Lender {
             self.lend(&kernel, |is_lent| {
                 if is_lent {
                     lent_at = Some(Moment::now());
-                    log("the lease's renewal is late: the silencer raises ksoftirqd".to_owned());
+                    log_fault(
+                        "the lease's renewal is late: the silencer raises ksoftirqd".to_owned(),
+                    );
                 }
                 self.lend_until_renewal();
             });

@@ -23,11 +23,11 @@ use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::host::bounded;
 use repl_cluster::restart;
 use repl_service::filter::{self, Filter};
-use repl_service::{Clock, say};
+use repl_service::{Clock, warn};
 use rustix::process::{Pid, PidfdFlags, Signal, getpid, pidfd_open, pidfd_send_signal};
 use supervisor::Moment;
 
-use super::super::{addresses, log};
+use super::super::{addresses, log_fault};
 use super::lender::Lender;
 use super::{ADMIN_SOCKET, Order, SOCKET, Stage, TOKEN};
 
@@ -55,7 +55,7 @@ pub fn run_silencer() -> u8 {
         Some(admin_socket) => serve(admin_socket.as_ref()),
         None => Err(io::Error::other("only auto-failover can start it")),
     };
-    let failed = result.inspect_err(|error| say(&format!("the silencer has failed: {error}")));
+    let failed = result.inspect_err(|error| warn(&format!("the silencer has failed: {error}")));
     failed.is_err().into()
 }
 
@@ -167,7 +167,7 @@ impl Duty {
         if now >= self.silence_at && !is_confirmed {
             let result = silence(&self.order, run_dir);
             if !std::mem::replace(&mut self.is_logged, true) {
-                log(match result {
+                log_fault(match result {
                     Ok(()) => {
                         "the silencer has silenced the service: no lease is confirmed".to_owned()
                     }
@@ -182,7 +182,7 @@ impl Duty {
         if let Some(sender) = self.sender.take_if(|_| hangs)
             && pidfd_send_signal(sender, Signal::KILL).is_ok()
         {
-            log(
+            log_fault(
                 "auto-failover hangs: the silencer has killed it, and systemd starts it again"
                     .to_owned(),
             );

@@ -13,7 +13,7 @@ use super::blueprint::{
     Blueprint, COPIED_LABEL, IPV4_KEY, NETWORK_KEYS, ORIGIN_LABEL, Object, Part, REFERENCE_KEYS,
     Slot, pick,
 };
-use crate::say;
+use crate::{say, warn};
 
 /// Compose 2 replaces a container if its tag names another image than this label.
 const IMAGE_LABEL: &str = "com.docker.compose.image";
@@ -108,7 +108,7 @@ fn network(project: &Project, name: &str, settings: &Object) -> Result<(), Strin
     let mut request = Value::from(settings.clone());
     api::post("/networks/create", Some(&request)).or_else(|why| {
         // Docker has usually chosen the subnet, and another network of this host may have it.
-        say(&format!("the network {name} gets another subnet: {why}"));
+        warn(&format!("the network {name} gets another subnet: {why}"));
         request["IPAM"].take();
         api::post("/networks/create", Some(&request))
     })
@@ -207,7 +207,7 @@ fn container(part: &Part, old: Option<&Container>) -> Result<(), String> {
     let tag = part.original().config.image;
     let image = choose_image(part, &tag, old)?;
     advance_tag(&tag, &part.image_id)
-        .unwrap_or_else(|why| say(&format!("cannot set the tag {tag}: {why}")));
+        .unwrap_or_else(|why| warn(&format!("cannot set the tag {tag}: {why}")));
     let label = image_label(part, &image, || api::manifests(&image).unwrap_or_default());
     let has_image =
         |old: &Container| old.image == image && old.label(IMAGE_LABEL) == label.as_deref();

@@ -17,7 +17,7 @@ use super::condition::{Condition, Phase};
 use super::files::{Listing, Sources, directory};
 use super::{Project, create, upkeep};
 use crate::view::processes::uptime;
-use crate::{groups, say};
+use crate::{groups, say, warn};
 
 /// How long the service may be down after the last step of a change.
 const CHANGE_TIME: Duration = Duration::from_secs(120);
@@ -70,7 +70,7 @@ pub(in super::super) fn run(project: &Project, must_stop: Cancel<'_>) -> Result<
         project,
         must_stop,
         blueprint: Blueprint::load(project)
-            .inspect_err(|why| say(why))
+            .inspect_err(|why| warn(why))
             .unwrap_or_default(),
         outdated: BTreeSet::new(),
         stopped: BTreeSet::new(),
@@ -191,7 +191,7 @@ impl Keeper<'_> {
 
     fn start(&mut self) -> Result<(), String> {
         self.uncreated = create::all(self.project, &self.blueprint)?;
-        self.uncreated.iter().for_each(|why| say(why));
+        self.uncreated.iter().for_each(|why| warn(why));
         let (all, began) = (self.project.containers()?, Instant::now());
         unit::publish(&self.project.unit(), &all)?;
         let mut result = Err("no container of the project starts".to_owned());
@@ -217,7 +217,7 @@ impl Keeper<'_> {
 
     fn launch(&self, container: &Container) -> bool {
         unit::start(&self.project.unit(), &container.name())
-            .inspect_err(|why| say(why))
+            .inspect_err(|why| warn(why))
             .is_ok()
     }
 
@@ -263,7 +263,7 @@ impl Keeper<'_> {
                 faulty_at = (!condition.faults.is_empty()).then(Instant::now);
                 condition
                     .publish(self.project)
-                    .unwrap_or_else(|why| say(&why));
+                    .unwrap_or_else(|why| warn(&why));
                 if condition.phase == Phase::Failing && unit::has_ended(self.project.unit()) {
                     return Err(condition.faults.join("; "));
                 }
@@ -280,7 +280,7 @@ impl Keeper<'_> {
             && let Ok(all) = self.follow()
         {
             self.forget_removed(&all);
-            self.save().unwrap_or_else(|why| say(&why));
+            self.save().unwrap_or_else(|why| warn(&why));
         }
         Ok(())
     }
@@ -402,7 +402,7 @@ impl Keeper<'_> {
                 &format!("/containers/{}/update", container.id),
                 Some(&request),
             )
-            .unwrap_or_else(|why| say(&why));
+            .unwrap_or_else(|why| warn(&why));
         }
         let parts = Vec::from_iter(self.blueprint.wanted().into_iter().cloned());
         if parts
@@ -487,7 +487,7 @@ impl Keeper<'_> {
             if known.is_none() {
                 self.changed_at = Some(now);
             }
-            say(&format!(
+            warn(&format!(
                 "starting the container {}, which has ended with exit code {}",
                 container.name().name,
                 container.state.exit_code

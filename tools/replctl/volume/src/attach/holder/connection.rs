@@ -12,6 +12,8 @@ use std::sync::mpsc::Sender;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{setsockopt, sockopt};
 
+use repl_base::text::Priority;
+
 use super::servers::Transport;
 use super::{Event, relay, say, spawn};
 
@@ -28,7 +30,10 @@ impl Connection {
                 let (kernel, ours) = UnixStream::pair()?;
                 spawn("relay", move || {
                     if let Err(error) = relay::run(ours, server, tls.map(|tls| *tls)) {
-                        say(&format!("the TCP connection has failed: {error}"));
+                        say(
+                            Priority::Warning,
+                            &format!("the TCP connection has failed: {error}"),
+                        );
                     }
                 })?;
                 kernel
@@ -58,10 +63,13 @@ pub(super) fn never_block_sender(socket: &UnixStream) {
     const SEND_BUFFER_BYTES: usize = 512 << 20;
     if let Err(error) = setsockopt(socket, sockopt::SndBufForce, &SEND_BUFFER_BYTES) {
         let _ = setsockopt(socket, sockopt::SndBuf, &SEND_BUFFER_BYTES);
-        say(&format!(
-            "the holder cannot enlarge the send buffer ({error}), so a write may fail when the \
+        say(
+            Priority::Warning,
+            &format!(
+                "the holder cannot enlarge the send buffer ({error}), so a write may fail when the \
              connection ends; it needs CAP_NET_ADMIN"
-        ));
+            ),
+        );
     }
 }
 

@@ -23,7 +23,7 @@ mod relay;
 mod servers;
 pub(super) mod shutdown;
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -34,6 +34,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use repl_base::Failure;
+use repl_base::text::Priority;
 use repl_cluster::admin::lease::KnownRecord;
 use repl_cluster::nbd_client::ExportDetails;
 use repl_cluster::node::attached::holder::Report;
@@ -101,10 +102,13 @@ pub fn hold(args: &HoldArgs) -> Result<(), Failure> {
     let lock = control::lock(&state).map_err(failed)?;
     let attachment = Attachment::of(&state).filter(|_| lock.is_some() && state.is_held());
     let Some(attachment) = attachment else {
-        say(&format!(
-            "{} needs no holder, or has one; replctl attach starts this program",
-            args.device.display()
-        ));
+        say(
+            Priority::Warning,
+            &format!(
+                "{} needs no holder, or has one; replctl attach starts this program",
+                args.device.display()
+            ),
+        );
         return Ok(());
     };
     let mut holder = Holder::new(state, attachment, args.connected, sender).map_err(failed)?;
@@ -229,7 +233,10 @@ impl Holder {
             self.disconnect();
             self.confirm_device()?;
             let server = self.keeper.server();
-            self.say(&format!("lost its connection to {server}; its I/O waits"));
+            self.say(
+                Priority::Warning,
+                &format!("lost its connection to {server}; its I/O waits"),
+            );
         }
         // The kernel takes any order for a device without an identifier, even in its next use.
         if self.attachment.adopted.is_some() && self.connection.is_none() {
@@ -357,7 +364,10 @@ impl Holder {
         self.state.clear(Mark::FailAfterRestart);
         let _ = self.state.record_time();
         self.publish(|report| report.problem.clear());
-        self.say(&format!("is connected to {}", self.keeper.server()));
+        self.say(
+            Priority::Info,
+            &format!("is connected to {}", self.keeper.server()),
+        );
         Ok(())
     }
 
@@ -370,9 +380,12 @@ impl Holder {
         let device = self.device();
         // Newer kernels change this only after all requests have ended, so it has to come first.
         if let Err(error) = kernel::resend_soon(device, true) {
-            self.say(&format!(
-                "may pause for 30 s after a reconnection: cannot set queue/io_timeout: {error}"
-            ));
+            self.say(
+                Priority::Warning,
+                &format!(
+                    "may pause for 30 s after a reconnection: cannot set queue/io_timeout: {error}"
+                ),
+            );
         }
         let connected = self.nbd.connect(connection.as_fd(), geometry);
         connected.map_err(|error| Fatal(kernel::refusal(device, &error)))?;
@@ -461,10 +474,13 @@ impl Holder {
     /// Ends the bridge and its connection. The next connection goes to the kernel directly.
     fn end_resize(&mut self, bytes: u64, result: io::Result<()>) {
         match result {
-            Ok(()) => self.say(&format!("has grown to {bytes} bytes")),
+            Ok(()) => self.say(Priority::Info, &format!("has grown to {bytes} bytes")),
             Err(error) => {
                 self.refused_bytes = bytes;
-                self.say(&format!("cannot grow to {bytes} bytes: {error}"));
+                self.say(
+                    Priority::Warning,
+                    &format!("cannot grow to {bytes} bytes: {error}"),
+                );
             }
         }
         for event in self.resize.take().into_iter().flat_map(|r| r.deferred) {
@@ -480,7 +496,7 @@ impl Holder {
         let connection = connection.map(AsFd::as_fd);
         if let Err(error) = process::replace(&self.program, self.device(), connection) {
             let why = format!("cannot run {}: {error}", self.program.display());
-            self.say(&format!("keeps its holder: {why}"));
+            self.say(Priority::Warning, &format!("keeps its holder: {why}"));
             self.publish(|report| report.not_replaced = Some((now_ms(), why)));
         }
     }
@@ -513,7 +529,7 @@ impl Holder {
         if self.attachment.is_behind(self.device()) {
             self.nbd.disconnect()?;
         }
-        self.say(&format!("is disconnected for good: {why}"));
+        self.say(Priority::Error, &format!("is disconnected for good: {why}"));
         if self.attachment.adopted.is_some() {
             adoption::forget(&self.state);
         }
@@ -542,15 +558,15 @@ impl Holder {
         }
     }
 
-    fn say(&self, what: &str) {
-        say(&format!("{} {what}", self.device().display()));
+    fn say(&self, priority: Priority, what: &str) {
+        say(priority, &format!("{} {what}", self.device().display()));
     }
 }
 
-/// Writes a line to the log. Unlike `eprintln!`, it does not panic if the log is full or closed.
-fn say(text: &str) {
+/// Writes a line to the log, with the time.
+fn say(priority: Priority, text: &str) {
     let now = humantime::format_rfc3339_millis(std::time::SystemTime::now());
-    let _ = io::stderr().write_all(format!("{now} {text}\n").as_bytes());
+    repl_cluster::host::journal::write(priority, &format!("{now} {text}\n"));
 }
 
 fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()> {

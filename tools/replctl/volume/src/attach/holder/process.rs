@@ -13,6 +13,7 @@ use nix::sys::mman::{MlockAllFlags, mlockall};
 use nix::sys::signal::Signal;
 use repl_base::system::paths::entries_in;
 use repl_base::system::{programs, signals};
+use repl_base::text::Priority;
 
 use super::{Event, say, spawn};
 
@@ -46,10 +47,13 @@ pub(super) fn protect() {
         (exempt, "opt out of the OOM killer", "SYS_RESOURCE"),
     ] {
         if let Err(error) = result {
-            say(&format!(
-                "the holder cannot {what} ({error}), so the device may hang when memory is short; \
+            say(
+                Priority::Warning,
+                &format!(
+                    "the holder cannot {what} ({error}), so the device may hang when memory is short; \
                  it needs CAP_{capability}"
-            ));
+                ),
+            );
         }
     }
 }
