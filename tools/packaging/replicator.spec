@@ -4,6 +4,7 @@ Version: %{version}
 Release: 1
 Summary: Replicated disk in userspace, for clusters of three hosts
 License: MIT OR Apache-2.0
+Requires(post): /usr/sbin/groupadd
 Recommends: nbd
 Recommends: nbdfuse
 Recommends: fuse3
@@ -27,6 +28,8 @@ cp -a %{tree}/. %{buildroot}
 mv %{buildroot}/usr/share/zsh/vendor-completions %{buildroot}/usr/share/zsh/site-functions
 
 %post
+# The members of this group may run "replctl status --nagios".
+groupadd --system --force replicator-monitor
 if [ "$1" -gt 1 ]; then
     echo 'replicator: running programs are not replaced. Run "replctl check" for the remaining steps of this update.'
 fi

@@ -11,7 +11,6 @@ mod link_state;
 mod looks;
 pub(crate) mod news;
 pub(crate) mod next_start;
-pub(crate) mod path_units;
 mod probes;
 pub(crate) mod programs;
 mod readiness;

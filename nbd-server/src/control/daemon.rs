@@ -12,7 +12,6 @@ use std::time::Duration;
 use data_path::channel::{ControlEnd, DataHandle, Stream, ToControl};
 use data_path::reactor::exec::FatalSignals;
 use nix::sys::signal::{SigSet, Signal};
-use repl_cluster::admin::Status;
 use repl_cluster::admin::protocol::Request;
 use repl_cluster::config::Config;
 use repl_cluster::host::alarms;
@@ -34,6 +33,7 @@ use super::common::{Context, Probes, Trust, shared_report};
 use super::fencing::Fencing;
 use super::holds::Holds;
 use super::metrics::Metrics;
+use super::monitor::Monitor;
 use super::observers::Observers;
 use super::peers::Peers;
 use super::points::Points;
@@ -146,6 +146,7 @@ struct Daemon {
     fencing: Rc<Fencing>,
     holds: Rc<Holds>,
     metrics: Metrics,
+    monitor: Rc<Monitor>,
     observers: Rc<Observers>,
     outages: Rc<Outages>,
     peers: Rc<Peers>,
@@ -190,6 +191,7 @@ impl Daemon {
             fencing: Rc::new(Fencing::new(&cx)),
             holds: Rc::new(Holds::load(&cx)),
             metrics: Metrics::new(),
+            monitor: Rc::new(Monitor::new(&cx)),
             observers: Rc::new(Observers::new(&cx)),
             outages: Rc::new(Outages::load(&cx)),
             peers: Rc::new(Peers::new(&cx, &trust)),
@@ -224,6 +226,9 @@ impl Daemon {
             match door {
                 Door::Nbd => self.clients.admit(stream),
                 Door::Metrics => self.metrics.admit(stream, move || daemon.scrape()),
+                Door::Monitor => self
+                    .monitor
+                    .admit(stream, move || daemon.report_with_facts()),
                 Door::Admin => {
                     runtime::spawn(async move { daemon.admin.serve_local(&*daemon, stream).await })
                 }
@@ -276,10 +281,7 @@ impl Daemon {
         runtime::spawn(Rc::clone(&self.activity).run(shared, link.clone()));
         let (daemon, backups) = (Rc::clone(self), Rc::clone(&self.backups));
         runtime::spawn(Rc::clone(&self.cluster).run(
-            move || Status {
-                facts: Some(daemon.facts()),
-                ..daemon.report()
-            },
+            move || daemon.report_with_facts(),
             move |peer| backups.take_report(peer.node.clone(), peer.backup.clone()),
         ));
         let (cluster, outages) = (Rc::clone(&self.cluster), Rc::clone(&self.outages));

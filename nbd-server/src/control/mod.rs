@@ -31,6 +31,7 @@
 //! | `points` | lists the undo points |
 //! | `store_changes` | starts the unit that hides the stores from udev |
 //! | `checks` | the periodic checks of the host |
+//! | `monitor` | the check for Nagios, on a socket of its own |
 //! | `metrics`, `notify`, `events` | metrics, alerts and the event history |
 //!
 //! All parts may use `common`, [`runtime`] and [`packets`]. `common` has the `Context` with the
@@ -52,6 +53,7 @@ mod holds;
 mod last_term;
 mod manager;
 mod metrics;
+mod monitor;
 mod notify;
 mod observers;
 pub mod packets;

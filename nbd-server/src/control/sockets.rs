@@ -24,6 +24,7 @@ use repl_cluster::config::{MetricsListen, Node};
 use repl_cluster::host::clock;
 use repl_cluster::host::cpu_budget::{self, CpuBudget};
 use repl_cluster::node::listen::{self, ListenError, Listener, Listeners};
+use repl_cluster::node::monitor;
 use tokio::sync::mpsc;
 
 use crate::control::common::Context;
@@ -109,6 +110,7 @@ pub(super) enum Door {
     Nbd,
     Peer,
     Metrics,
+    Monitor,
 }
 
 impl Door {
@@ -117,7 +119,7 @@ impl Door {
         match self {
             Self::Admin => node.admin_socket(),
             Self::Nbd => node.nbd_socket(),
-            Self::Peer | Self::Metrics => unreachable!("the config has the address"),
+            Self::Peer | Self::Metrics | Self::Monitor => unreachable!("it is not in run_dir"),
         }
     }
 
@@ -127,6 +129,7 @@ impl Door {
             Self::Nbd => "an NBD client",
             Self::Peer => "a peer connection",
             Self::Metrics => "a metrics connection",
+            Self::Monitor => "a monitor's connection",
         }
     }
 }
@@ -139,6 +142,7 @@ pub(super) struct Sockets {
     peers: RefCell<BTreeMap<SocketAddr, Task>>,
     nbd_tcp: RefCell<Option<Task>>,
     metrics: RefCell<Option<Task>>,
+    monitor: RefCell<Option<(PathBuf, Task)>>,
 }
 
 impl Sockets {
@@ -150,6 +154,7 @@ impl Sockets {
             peers: RefCell::default(),
             nbd_tcp: RefCell::default(),
             metrics: RefCell::default(),
+            monitor: RefCell::default(),
         }
     }
 
@@ -175,8 +180,24 @@ impl Sockets {
         self.nbd_tcp.replace(self.accept_if(Door::Nbd, nbd)?);
         let metrics = self.accept_if(Door::Metrics, listeners.metrics)?;
         self.metrics.replace(metrics);
+        if let Some(path) = monitor::socket(&self.cx.config().file) {
+            runtime::spawn(Rc::clone(self).open_monitor(path));
+        }
         runtime::spawn(Rc::clone(self).maintain(Directory { node, sockets }));
         Ok(())
+    }
+
+    /// A failure does not harm the node, and the monitor's check reports the missing socket.
+    async fn open_monitor(self: Rc<Self>, path: PathBuf) {
+        let file = path.clone();
+        let Some(listener) = runtime::unblocked(move || monitor::bind(&file)).await else {
+            return;
+        };
+        let accept = |listener| self.accept(Door::Monitor, Listener::Unix(listener));
+        match listener.map_err(io::Error::other).and_then(accept) {
+            Ok(task) => _ = self.monitor.replace(Some((path, task))),
+            Err(error) => tracing::warn!("replctl status --nagios cannot reach this node: {error}"),
+        }
     }
 
     /// Listens on the addresses that differ between the two configs, and closes those that they
@@ -248,7 +269,11 @@ impl Sockets {
 
     /// Removes the socket files, when the daemon ends.
     pub(super) fn remove_files(&self) {
-        for path in listen::socket_files(&self.cx.node()) {
+        let monitor = self.monitor.take().map(|(path, _)| path);
+        for path in listen::socket_files(&self.cx.node())
+            .into_iter()
+            .chain(monitor)
+        {
             // The next start replaces any file that is left.
             let _ = std::fs::remove_file(path);
         }
@@ -308,6 +333,11 @@ impl Sockets {
                 }
             }
             errors.extend(self.restore_metrics().await.err());
+            // `/run` cannot hang, so this check needs no other thread.
+            let is_deleted = |(path, _): &mut (PathBuf, Task)| file_id(path).is_none();
+            if let Some((path, _)) = self.monitor.borrow_mut().take_if(is_deleted) {
+                runtime::spawn(Rc::clone(&self).open_monitor(path));
+            }
             has_fault = !errors.is_empty();
             let Node { resource, name, .. } = &run_dir.node;
             let findings = errors

@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use repl_cluster::host::ticks::tick;
+use repl_cluster::node::unit_files::unit_file;
 
 use crate::control::common::Context;
-use crate::control::common::path_units::flag_file;
 
 /// How often to poll for changes that send no notification.
 const TICK: Duration = Duration::from_secs(5);
@@ -17,7 +17,7 @@ const TICK: Duration = Duration::from_secs(5);
 /// Creates the file at the start, after a change of the volumes, and when a replaced store is
 /// accepted.
 pub(super) async fn run(cx: Rc<Context>) {
-    let Some(flag) = flag_file(&cx.config().file, "stores-changed") else {
+    let Some(flag) = unit_file(&cx.config().file, "stores-changed") else {
         return;
     };
     let (mut changed, mut announced) = (cx.changes.subscribe(), None);

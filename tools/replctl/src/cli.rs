@@ -10,6 +10,7 @@ mod help;
 mod helpers;
 mod lost_points;
 mod managed;
+mod nagios;
 mod requests;
 mod storage;
 mod suggest;
@@ -93,6 +94,9 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
             let text =
                 suggest::suggestion(&args, &error).unwrap_or_else(|| usage_text(&error, hint));
             let failure = Failure::Usage(text);
+            if nagios::is_meant(&args) {
+                return nagios::refuse(&failure);
+            }
             log(Priority::Error, &failure.line());
             return failure.exit_code().into();
         }
@@ -103,6 +107,9 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     };
     if let Verb::Ocf(args) = &cli.verb {
         return ocf::run(&cli.config, cli.node, args);
+    }
+    if let Verb::Status { nagios: true, .. } = cli.verb {
+        return nagios::run(&cli.verb, &cli.config, cli.node);
     }
     let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stdout());
     set_brief(is_caller_brief().unwrap_or(is_terminal && !cli.verbose));
@@ -197,7 +204,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             return adjust::adjust(&cli.config, &name, dry_run, timeout * 1000);
         }
         // These verbs work on the file or the disks, or start a service from the file.
-        Verb::Check
+        Verb::Check { .. }
         | Verb::Certs(_)
         | Verb::Create { .. }
         | Verb::Drbd(_)
@@ -224,7 +231,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
     }
     let (config, confirm) = (&config, |loss: &str| confirm::loss(&config.resource, loss));
     match cli.verb {
-        Verb::Check => repl_check::check(config, node, &check::rows()),
+        Verb::Check { json } => repl_check::check(config, node, &check::rows(), json),
         Verb::Certs(args) => {
             let answers =
                 |config: &Config, other: &Node| Client::connect_remote(config, node, other).is_ok();
@@ -327,6 +334,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             all: true,
             json,
             watch,
+            ..
         } => {
             let show = || all::show_all(config, node, json, watch);
             repl_drbd::with_progress(show, config, node, json, watch)

@@ -29,6 +29,7 @@ pub mod last_host;
 pub mod lease;
 pub(crate) mod line;
 pub mod lookup;
+pub mod nagios;
 pub mod partner;
 pub mod paths;
 pub mod points;

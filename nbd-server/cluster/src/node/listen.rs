@@ -197,7 +197,10 @@ pub fn own_listener(node: &Node, address: SocketAddr) -> Result<TcpListener, Lis
 }
 
 /// Binds a Unix socket that only this user can connect to. It never has a wider mode.
-fn unix_listener(path: &Path, setting: &'static str) -> Result<UnixListener, ListenError> {
+pub(super) fn unix_listener(
+    path: &Path,
+    setting: &'static str,
+) -> Result<UnixListener, ListenError> {
     remove_stale(path, setting)?;
     let make = || -> nix::Result<UnixListener> {
         let fd = socket(

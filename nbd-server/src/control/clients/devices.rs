@@ -10,10 +10,10 @@ use nix::sys::socket::sockopt::PeerCredentials;
 use repl_cluster::host::nbd_client::{Client, Peer};
 use repl_cluster::host::send_queues::SocketId;
 use repl_cluster::node::attached::plain;
+use repl_cluster::node::unit_files::unit_file;
 use repl_nbd::ExportIndex;
 
 use crate::control::common::Context;
-use crate::control::common::path_units::flag_file;
 use crate::control::runtime::{self, Socket};
 
 /// How long the search for its process may delay a client.
@@ -71,7 +71,7 @@ async fn record(
     for pause_ms in PAUSES_MS {
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         let (node, client, volume) = (cx.node(), client.clone(), volume.clone());
-        let flag = flag_file(&cx.config().file, "client-connected");
+        let flag = unit_file(&cx.config().file, "client-connected");
         let look = move || {
             let setup = client.device()?;
             let suits_holder = is_on_socket && client.suits_holder(&setup);

@@ -7,6 +7,7 @@ use repl_cluster::admin::{Status, rewinds};
 use repl_cluster::host::clock;
 
 use super::Daemon;
+use crate::control::admin::Handler;
 use crate::control::metrics::Scrape;
 use crate::control::status::Facts;
 
@@ -35,6 +36,13 @@ impl Daemon {
             service: self.service.status(),
             backup: self.backups.status(),
             ..self.status.add_findings(status, snapshot, &facts, findings)
+        }
+    }
+
+    pub(super) fn report_with_facts(&self) -> Status {
+        Status {
+            facts: Some(self.facts()),
+            ..self.report()
         }
     }
 

@@ -13,6 +13,7 @@ mod contents;
 mod encryption;
 mod exposure;
 mod host;
+mod json;
 mod limits;
 mod observer;
 mod peers;
@@ -44,15 +45,23 @@ fn observe(host: &mut Host<'_>, user: User, more: &[Observer]) {
     observer::run(host, user, table::rows().iter().chain(more));
 }
 
-/// Runs all checks and prints one line for each. Returns an error if any check failed.
-pub fn check(config: &Config, node: &Node, more: &[Observer]) -> Result<(), Failure> {
+/// Runs all checks and prints one line for each, or JSON. Returns an error if any check failed.
+pub fn check(
+    config: &Config,
+    node: &Node,
+    more: &[Observer],
+    as_json: bool,
+) -> Result<(), Failure> {
     let mut host = Host::new(config, node);
     host.report = match running::report(config, node) {
         Ok(report) => report,
         // Most other checks query `repld` too, and each would wait for its time-out.
         Err(silent) => {
             host.add("status", Err(silent.clone()));
-            print(&readable(screen::for_scripts(&host.lines)))?;
+            print(&match as_json {
+                true => json::text(node, &host.lines)?,
+                false => readable(screen::for_scripts(&host.lines)),
+            })?;
             return Err(Failure::Failed(silent.to_string()));
         }
     };
@@ -62,6 +71,7 @@ pub fn check(config: &Config, node: &Node, more: &[Observer]) -> Result<(), Fail
     host.denial = repl_base::system::host::denial(&node.admin_socket());
     observe(&mut host, User::Check, more);
     print(&match std::io::stdout().is_terminal() {
+        _ if as_json => json::text(node, &host.lines)?,
         true => screen::for_terminal(&node.name, &host.lines, is_brief()),
         false => screen::for_scripts(&host.lines),
     })?;

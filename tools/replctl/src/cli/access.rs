@@ -28,9 +28,10 @@ pub(super) fn require(verb: &Verb, config: &Config, node: &Node) -> Result<(), F
     let (socket, meta) = (node.admin_socket(), node.meta_path());
     // The exit code is the one that each verb has when it cannot do its work.
     let (paths, code): (Vec<PathBuf>, _) = match verb {
-        Verb::Status { all: true, .. } | Verb::Top(_) | Verb::CanStop { .. } => {
-            (vec![key], ExitCode::Unreachable)
-        }
+        Verb::Status { all: true, .. }
+        | Verb::Status { nagios: true, .. }
+        | Verb::Top(_)
+        | Verb::CanStop { .. } => (vec![key], ExitCode::Unreachable),
         Verb::Create { .. }
         | Verb::Drbd(_)
         | Verb::Protect(_)
@@ -40,7 +41,9 @@ pub(super) fn require(verb: &Verb, config: &Config, node: &Node) -> Result<(), F
         Verb::Dump { .. } => (vec![meta], ExitCode::Failed),
         Verb::Certs(_) => (vec![key], ExitCode::Failed),
         // These name the file that they cannot open, and may not need the daemon.
-        Verb::Check | Verb::Web { .. } | Verb::Events { since: Some(_), .. } => return Ok(()),
+        Verb::Check { .. } | Verb::Web { .. } | Verb::Events { since: Some(_), .. } => {
+            return Ok(());
+        }
         Verb::Attach(_) => (vec![node.nbd_socket()], ExitCode::Failed),
         _ => (vec![socket], ExitCode::Unreachable),
     };

@@ -31,7 +31,11 @@ pub(super) enum Verb {
     /// exit code. The resource limits it reports are those of your shell, not of the systemd unit.
     ///
     /// A terminal gets only the names of the items that pass, and then the warnings and failures.
-    Check,
+    Check {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
     /// Show or set up TLS encryption
     ///
     /// Without a subcommand, shows how this host encrypts its connections and the next step, if
@@ -139,6 +143,10 @@ pub(super) enum Verb {
         /// Print again at every change until interrupted; with --json, one line per change
         #[arg(long)]
         watch: bool,
+        /// Check the cluster for Nagios, Icinga or Zabbix: print one line, and exit with 0 (ok), 1
+        /// (degraded), 2 (down) or 3 (unknown). The group replicator-monitor may run this
+        #[arg(long, conflicts_with_all = ["json", "watch"])]
+        nagios: bool,
     },
     /// Explain a code that status or check printed
     ///
@@ -669,7 +677,7 @@ impl Verb {
         use Verb::{Check, Drill, Maintenance, Move, Protect, Restore, Service, Undo};
         matches!(
             self,
-            Check | Move(_) | Drill(_) | Maintenance(_) | Service(_)
+            Check { .. } | Move(_) | Drill(_) | Maintenance(_) | Service(_)
         ) || matches!(self, Protect(_) | Self::Files(_) | Restore(_) | Undo(_))
     }
 }

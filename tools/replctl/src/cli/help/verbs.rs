@@ -234,6 +234,10 @@ pub(super) const VERBS: &[VerbHelp] = &[
                 "replctl status --all",
             ),
             ("Show this node, for a script", "replctl status --json"),
+            (
+                "Check the cluster from a monitoring agent",
+                "replctl status --nagios",
+            ),
         ],
         related: &["explain", "events"],
         page: "guides/status.md",
