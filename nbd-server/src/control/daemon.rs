@@ -225,7 +225,11 @@ impl Daemon {
             let daemon = Rc::clone(&self);
             match door {
                 Door::Nbd => self.clients.admit(stream),
-                Door::Metrics => self.metrics.admit(stream, move || daemon.scrape()),
+                Door::Metrics => {
+                    let (listen, identity) = (self.cx.node().metrics_listen, self.trust.identity());
+                    self.metrics
+                        .admit(stream, listen, identity, move || daemon.scrape());
+                }
                 Door::Monitor => self
                     .monitor
                     .admit(stream, move || daemon.report_with_facts()),

@@ -4,7 +4,7 @@
 //! The peers are asked only when a connection arrives, so an unmonitored host pays nothing. One query
 //! serves all connections that wait for it, and those of the next second.
 
-use std::io::Write;
+use std::io::{self, Write};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use repl_cluster::admin::feed::{self, Look, Reply};
 use repl_cluster::admin::nagios::Outcome;
 use repl_cluster::admin::{Judgement, Status};
 use repl_cluster::config::Config;
-use repl_cluster::host::threads::spawn;
+use repl_cluster::host::threads::spawn_awaited;
 use repl_cluster::node::monitor::TIMEOUT;
 use tokio::sync::{Mutex, oneshot};
 
@@ -75,9 +75,12 @@ impl Monitor {
         let queries = Vec::from_iter(config.peers_of(me).into_iter().map(ask));
         let deadline = tokio::time::Instant::now() + PEERS_TIMEOUT;
         for (peer, query) in queries {
-            replies[peer] = Some(match tokio::time::timeout_at(deadline, query).await {
-                Ok(Ok(reply)) => reply,
-                _ => Err("it does not answer in time".to_owned().into()),
+            replies[peer] = Some(match query {
+                Ok(query) => match tokio::time::timeout_at(deadline, query).await {
+                    Ok(Ok(reply)) => reply,
+                    _ => Err("it does not answer in time".to_owned().into()),
+                },
+                Err(error) => Err(format!("this host cannot start a thread: {error}").into()),
             });
         }
         replies[me] = Some(Ok(report()));
@@ -95,12 +98,9 @@ impl Monitor {
 }
 
 /// Starts the query of one peer on a thread of its own.
-fn ask_peer(config: Arc<Config>, me: usize, peer: usize) -> oneshot::Receiver<Reply> {
-    let (sender, receiver) = oneshot::channel();
-    // Without a thread the sender is dropped, and the peer counts as silent.
-    let _ = spawn("monitor", move || {
-        let client = Client::query_remote(&config, &config.nodes[me], &config.nodes[peer]);
-        let _ = sender.send(client.and_then(|mut client| feed::ask(&mut client, Look::Latest)));
-    });
-    receiver
+fn ask_peer(config: Arc<Config>, me: usize, peer: usize) -> io::Result<oneshot::Receiver<Reply>> {
+    spawn_awaited("monitor", move || {
+        let mut client = Client::query_remote(&config, &config.nodes[me], &config.nodes[peer])?;
+        feed::ask(&mut client, Look::Latest)
+    })
 }

@@ -219,7 +219,11 @@ impl Sockets {
             let task = self.accept_if(Door::Nbd, listen::nbd_tcp(now)?.map(Listener::Tcp));
             moved.push((&self.nbd_tcp, task.map_err(unusable_at(address))?));
         }
-        if before.metrics_listen != now.metrics_listen {
+        // Each connection reads the token from the config, so a new one needs no new listener.
+        let keeps_address = now
+            .metrics_address()
+            .is_some_and(|a| before.metrics_address() == Some(a));
+        if before.metrics_listen != now.metrics_listen && !keeps_address {
             let task = self.accept_if(Door::Metrics, listen::metrics(now)?);
             moved.push((&self.metrics, task.map_err(unusable_at(now.address))?));
         }

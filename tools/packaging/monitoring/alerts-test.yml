@@ -5,6 +5,14 @@ rule_files: [alerts.yml]
 evaluation_interval: 15s
 
 tests:
+  - name: two clusters with the same names are judged apart
+    interval: 15s
+    input_series:
+      - {series: 'repld_serving{cluster="one",resource="pbx",node="pbx-a"}', values: '1x10'}
+      - {series: 'repld_serving{cluster="two",resource="pbx",node="pbx-a"}', values: '1x10'}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: ReplicatorTwoServe}
+
   - name: the Primary dies, and nobody takes over for two minutes
     interval: 15s
     input_series:

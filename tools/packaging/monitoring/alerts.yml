@@ -3,6 +3,8 @@
 #
 #   rule_files: [/usr/share/replicator/alerts.yml]
 #
+# If several clusters have the same name for their resource, give their targets a label "cluster".
+#
 # severity: "critical" needs action now; "warning" can wait until the morning.
 groups:
   - name: repld
@@ -11,10 +13,10 @@ groups:
       - alert: ReplicatorNobodyServes
         # A Primary that is not scraped here counts as serving while a scraped node follows it.
         expr: >-
-          sum by (resource) (repld_serving) == 0
-          unless on (resource) (
+          sum by (cluster, resource) (repld_serving) == 0
+          unless on (cluster, resource) (
             repld_peer_role{role="Primary"} == 1
-            unless on (resource, peer) label_replace(repld_serving, "peer", "$1", "node", "(.*)")
+            unless on (cluster, resource, peer) label_replace(repld_serving, "peer", "$1", "node", "(.*)")
           )
         for: 1m
         labels: {severity: critical}
@@ -22,7 +24,7 @@ groups:
           summary: "{{ $labels.resource }}: no node serves"
           description: "No node is Primary, or the Primary's exports are closed. Run replctl status --all on any host for the cause and the remedy."
       - alert: ReplicatorTwoServe
-        expr: sum by (resource) (repld_serving) > 1
+        expr: sum by (cluster, resource) (repld_serving) > 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -57,14 +59,14 @@ groups:
           summary: "{{ $labels.resource }}: the lease of the Primary {{ $labels.node }} has expired"
           description: "The Primary cannot reach a majority and acknowledges no writes. Check the other hosts and the network."
       - alert: ReplicatorClusterDown
-        expr: min by (resource) (repld_cluster_health{health="down"}) == 1
+        expr: min by (cluster, resource) (repld_cluster_health{health="down"}) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.resource }}: the service is down"
           description: "Run replctl status --all for the cause and the remedy."
       - alert: ReplicatorClusterDegraded
-        expr: min by (resource) (repld_cluster_health{health="ok"}) == 0
+        expr: min by (cluster, resource) (repld_cluster_health{health="ok"}) == 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -92,7 +94,7 @@ groups:
           summary: "{{ $labels.resource }}: {{ $labels.node }} is degraded"
           description: "Another failure may stop the service. Run replctl status --all for the cause and the remedy."
       - alert: ReplicatorPeerFarBehind
-        expr: repld_peer_behind_bytes > on (resource, node) group_left () (0.5 * repld_journal_size_bytes)
+        expr: repld_peer_behind_bytes > on (cluster, resource, node) group_left () (0.5 * repld_journal_size_bytes)
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -126,14 +128,14 @@ groups:
           summary: "{{ $labels.resource }}: a store of {{ $labels.node }} has damaged blocks"
           description: "Check that disk, even if all blocks were repaired."
       - alert: ReplicatorBackupOverdue
-        expr: max by (resource) (repld_backup_overdue_timestamp_seconds) < time()
+        expr: max by (cluster, resource) (repld_backup_overdue_timestamp_seconds) < time()
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.resource }}: a backup is overdue"
           description: "replctl status shows the last good one. Run replctl backup on the Primary."
       - alert: ReplicatorVerifiedLongAgo
-        expr: max by (resource) (repld_verify_overdue_timestamp_seconds) < time()
+        expr: max by (cluster, resource) (repld_verify_overdue_timestamp_seconds) < time()
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -190,21 +192,21 @@ groups:
           summary: "{{ $labels.resource }}: a certificate of {{ $labels.node }} expires within a month"
           description: "New connections fail once it has expired. Run replctl certs on {{ $labels.node }} to see which certificate, and how to renew it."
       - alert: ReplicatorSlowWrites
-        expr: histogram_quantile(0.99, sum by (resource, volume, le) (rate(repld_request_duration_seconds_bucket{operation="write"}[5m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (cluster, resource, volume, le) (rate(repld_request_duration_seconds_bucket{operation="write"}[5m]))) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.resource }}: p99 write latency of {{ $labels.volume }} is {{ $value | humanizeDuration }}"
           description: "ReplicatorSlowJournal and ReplicatorSlowPeer show whether a disk or the network is the cause."
       - alert: ReplicatorSlowJournal
-        expr: histogram_quantile(0.99, sum by (resource, node, le) (rate(repld_disk_duration_seconds_bucket{file="journal",operation="write"}[5m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (cluster, resource, node, le) (rate(repld_disk_duration_seconds_bucket{file="journal",operation="write"}[5m]))) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.resource }}: the journal of {{ $labels.node }} is slow"
           description: "With three nodes, writes wait for the two fastest journals."
       - alert: ReplicatorSlowPeer
-        expr: histogram_quantile(0.99, sum by (resource, peer, le) (rate(repld_peer_acknowledgement_duration_seconds_bucket[5m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (cluster, resource, peer, le) (rate(repld_peer_acknowledgement_duration_seconds_bucket[5m]))) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -260,8 +260,15 @@ fn compare_local_settings(
     changes: &mut Changes,
 ) {
     // A new address that overlaps the old one cannot be bound while the old one is in use.
-    let collide = matches!((running.nbd_listen, file.nbd_listen), (Some(a), Some(b)) if a != b && collide(a, b));
-    if collide {
+    let overlap = |old, new| matches!((old, new), (Some(a), Some(b)) if a != b && collide(a, b));
+    if overlap(running.metrics_address(), file.metrics_address()) {
+        changes.defer_to_restart(
+            "[metrics]",
+            &running.metrics_listen,
+            &mut file.metrics_listen,
+        );
+    }
+    if overlap(running.nbd_listen, file.nbd_listen) {
         changes.defer_to_restart("nbd_listen", &running.nbd_listen, &mut file.nbd_listen);
     }
     changes.apply_now("nbd_listen", &running.nbd_listen, &file.nbd_listen);

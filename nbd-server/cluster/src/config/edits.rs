@@ -130,8 +130,9 @@ pub const TABLE: &[Row] = &[
         keys: &[
             "node.nbd_listen", "scrub.every", "scrub.rate", "backup.restic", "backup.read_percent",
             "backup.command", "backup.mount", "backup.every", "backup.hour", "backup.timeout",
-            "notify.command", "notify.after_ms", "notify.timeout_ms", "metrics.listen", "web.listen",
-            "web.read", "web.phones", "web.cert", "web.key", "web.service.name", "web.service.unit",
+            "notify.command", "notify.after_ms", "notify.timeout_ms", "metrics.listen",
+            "metrics.token_sha256", "web.listen", "web.read", "web.phones", "web.cert", "web.key",
+            "web.service.name", "web.service.unit",
             "web.service.status", "web.service.start", "web.service.stop",
         ],
         files: &[],

@@ -409,9 +409,17 @@ pub enum Refusal {
     },
     /// The metrics address is neither a loopback address nor an absolute path.
     #[error(
-        "listen {found:?} under [metrics] is not a loopback address or an absolute path; metrics have no access control, so set listen = \"127.0.0.1:9783\" or listen = \"/run/replicator/%n-metrics.sock\""
+        "listen {found:?} under [metrics] is not a loopback address or an absolute path; without token_sha256, metrics have no access control, so set listen = \"127.0.0.1:9783\" or listen = \"/run/replicator/%n-metrics.sock\". For a central Prometheus, run replctl certs metrics NAME"
     )]
     MetricsListen {
+        /// The value.
+        found: String,
+    },
+    /// The metrics address does not fit a token.
+    #[error(
+        "listen {found:?} under [metrics] does not fit token_sha256, which needs a TCP address that every host has; set listen = \"0.0.0.0:9783\""
+    )]
+    MetricsTlsListen {
         /// The value.
         found: String,
     },

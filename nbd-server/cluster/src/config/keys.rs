@@ -770,14 +770,25 @@ pub(super) const NOTIFY: Section = Section {
 pub(super) const METRICS: Section = Section {
     header: "[metrics]",
     about: "Optional Prometheus metrics.",
-    keys: &[Key {
-        name: "listen",
-        about: "The address that answers `GET /metrics`.",
-        values: Values::Described(
-            "a loopback address with a port, or the path of a Unix socket; `%n` is the node's name",
-        ),
-        unset: Unset::Required,
-    }],
+    keys: &[
+        Key {
+            name: "listen",
+            about: "The address that answers `GET /metrics`.",
+            values: Values::Described(
+                "a loopback address with a port, or the path of a Unix socket; `%n` is the node's name. \
+             With `token_sha256`: `\"0.0.0.0:PORT\"`, `\"[::]:PORT\"` or loopback",
+            ),
+            unset: Unset::Required,
+        },
+        Key {
+            name: "token_sha256",
+            about: "The hash of the bearer token that a client must send. With it, the page uses HTTPS.",
+            values: Values::Described(
+                "the 64 hexadecimal digits that `replctl certs metrics` prints",
+            ),
+            unset: NONE,
+        },
+    ],
 };
 
 pub(super) const WEB: Section = Section {

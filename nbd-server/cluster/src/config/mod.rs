@@ -14,6 +14,7 @@ mod fencing;
 pub mod history;
 pub mod keys;
 pub mod limits;
+mod metrics;
 mod notify;
 mod parse;
 pub mod programs;
@@ -36,6 +37,7 @@ pub use adjust::Adjustment;
 pub use data_path::host::size;
 pub use error::{ConfigError, Refusal};
 pub use fencing::{FencePeer, Watchdog};
+pub use metrics::{MetricsListen, TokenHash};
 pub use notify::Notify;
 pub use scrub::Scrub;
 pub use table::is_name;
@@ -172,15 +174,6 @@ pub struct Node {
 pub enum Daemon {
     Repld,
     ReplWitness,
-}
-
-/// A metrics endpoint. Metrics have no access control, so only local endpoints are allowed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MetricsListen {
-    /// A loopback address.
-    Tcp(SocketAddr),
-    /// A Unix socket.
-    Unix(PathBuf),
 }
 
 /// The path of a volume's store on one node.
@@ -543,6 +536,14 @@ impl Node {
     pub fn host(&self) -> String {
         let ip = || self.address.ip().to_canonical().to_string();
         self.host_name.clone().unwrap_or_else(ip)
+    }
+
+    /// Returns the TCP address of the metrics, if they have one.
+    pub fn metrics_address(&self) -> Option<SocketAddr> {
+        match self.metrics_listen.as_ref()? {
+            MetricsListen::Tcp(address) | MetricsListen::Tls(address, _) => Some(*address),
+            MetricsListen::Unix(_) => None,
+        }
     }
 
     /// Returns the path of the admin socket, to which `replctl` connects.

@@ -13,8 +13,8 @@ use super::{
     Ack, Config, DATA_NODES_MAX, DISK_TIMEOUT_MS_DEFAULT, DISK_TIMEOUT_MS_RANGE,
     DROP_AFTER_MS_DEFAULT, DROP_AFTER_MS_RANGE, Daemon, JOURNAL_BYTES_MIN, Journal,
     LEASE_MS_DEFAULT, LEASE_MS_RANGE, MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MetricsListen, Node,
-    NodeRole, OnNoQuorum, Policy, Refusal, SOCKET_PATH_BYTES_MAX, StorePath, VOLUMES_MAX, Volume,
-    WITNESSES_MAX, WithoutRoom, keys, text, undo,
+    NodeRole, OnNoQuorum, Policy, Refusal, SOCKET_PATH_BYTES_MAX, StorePath, TokenHash,
+    VOLUMES_MAX, Volume, WITNESSES_MAX, WithoutRoom, keys, text, undo,
 };
 use crate::host::net::collide;
 
@@ -269,8 +269,10 @@ fn metrics(root: &Table<'_>, nodes: &mut [Node]) -> Result<()> {
     };
     table.reject_unknown_keys(&keys::METRICS)?;
     let listen = table.text("listen", "listen = \"127.0.0.1:9783\"")?;
+    let known = "the 64 hexadecimal digits that replctl certs metrics prints";
+    let token = table.opt_word("token_sha256", known, TokenHash::parse)?;
     for index in 0..nodes.len() {
-        let place = if listen.value.starts_with('/') {
+        let place = if listen.value.starts_with('/') && token.is_none() {
             let path = table.expand("listen", &listen, &nodes[index].name)?;
             check_socket_path(&table, "listen", &listen.span, &path)?;
             let (node, what) = (&nodes[index], "the socket for metrics");
@@ -289,7 +291,10 @@ fn metrics(root: &Table<'_>, nodes: &mut [Node]) -> Result<()> {
             claim(&table, &listen.span, node, &mut used, (&path, what))?;
             MetricsListen::Unix(path)
         } else {
-            MetricsListen::Tcp(metrics_address(&table, &listen, nodes)?)
+            let address = metrics_address(&table, &listen, nodes, token.is_some())?;
+            token.map_or(MetricsListen::Tcp(address), |token| {
+                MetricsListen::Tls(address, token)
+            })
         };
         nodes[index].metrics_listen = Some(place);
     }
@@ -300,11 +305,20 @@ fn metrics_address(
     table: &Table<'_>,
     listen: &Located<&str>,
     nodes: &[Node],
+    has_token: bool,
 ) -> Result<SocketAddr> {
     let found = || listen.value.to_owned();
     let address = listen.value.parse::<SocketAddr>().ok();
-    let Some(address) = address.filter(|a| a.ip().to_canonical().is_loopback()) else {
-        return table.refuse(&listen.span, Refusal::MetricsListen { found: found() });
+    let is_allowed = |address: &SocketAddr| {
+        let ip = address.ip().to_canonical();
+        ip.is_loopback() || has_token && ip.is_unspecified()
+    };
+    let Some(address) = address.filter(is_allowed) else {
+        let refusal = match has_token {
+            true => Refusal::MetricsTlsListen { found: found() },
+            false => Refusal::MetricsListen { found: found() },
+        };
+        return table.refuse(&listen.span, refusal);
     };
     if address.port() == 0 {
         let (key, found) = ("listen", found());

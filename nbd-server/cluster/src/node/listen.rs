@@ -168,7 +168,9 @@ pub fn nbd_tcp(node: &Node) -> Result<Option<TcpListener>, ListenError> {
 pub fn metrics(node: &Node) -> Result<Option<Listener>, ListenError> {
     Ok(match &node.metrics_listen {
         None => None,
-        Some(MetricsListen::Tcp(address)) => Some(Listener::Tcp(tcp_listener(*address)?)),
+        Some(MetricsListen::Tcp(address) | MetricsListen::Tls(address, _)) => {
+            Some(Listener::Tcp(tcp_listener(*address)?))
+        }
         Some(MetricsListen::Unix(path)) => Some(Listener::Unix(open_to_all(path)?)),
     })
 }

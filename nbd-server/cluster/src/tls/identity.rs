@@ -342,6 +342,29 @@ impl Identity {
         self.server_with(&[&TLS13, &TLS12], reached_at, names)
     }
 
+    /// Like [`Identity::server`], for the metrics. The client has no certificate, so the caller must
+    /// authenticate it.
+    ///
+    /// # Errors
+    /// Fails only if rustls rejects the fixed parameters.
+    pub fn metrics_server(
+        &self,
+        reached_at: Option<IpAddr>,
+    ) -> Result<Arc<ServerConfig>, IdentityError> {
+        let config = ServerConfig::builder_with_provider(Arc::clone(&self.0.provider));
+        let config = config.with_protocol_versions(&[&TLS13]).map_err(setup)?;
+        let mut config =
+            config
+                .with_no_client_auth()
+                .with_cert_resolver(Arc::new(ServerResolver {
+                    identity: self.clone(),
+                    reached_at,
+                    names: Vec::new(),
+                }));
+        config.send_tls13_tickets = 0;
+        Ok(Arc::new(config))
+    }
+
     /// Verifies the chain of an earlier handshake against the authorities that are trusted now.
     /// `dialled` is the node that was the server; `None` if the other side was the client.
     pub fn verify(

@@ -3,11 +3,14 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use hyper::header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE};
+use hyper::header::{
+    ACCEPT, ALLOW, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, WWW_AUTHENTICATE,
+};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use repl_cluster::config::TokenHash;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, sink};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -16,7 +19,7 @@ use tokio::time::{sleep, timeout};
 const HEAD_BYTES_MAX: usize = 8192;
 const HEADERS_MAX: usize = 64;
 /// How long a client may take to send its request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a client may take to read the response.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to discard further input after the response.
@@ -52,14 +55,16 @@ pub(super) trait Duplex: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
 
 /// Serves a connection. `page` is called if it asks for the page, and returns `None` on an error.
+/// With a `token`, a request without it is refused.
 pub(super) async fn serve(
     mut socket: Box<dyn Duplex>,
+    token: Option<TokenHash>,
     page: impl FnOnce(Format) -> Option<String>,
 ) {
     let (page, asked) = (Cell::new(Some(page)), Notify::new());
     let service = service_fn(|request| {
         asked.notify_one();
-        std::future::ready(respond(&request, |format| page.take()?(format)))
+        std::future::ready(respond(&request, token, |format| page.take()?(format)))
     });
     let served = http1::Builder::new()
         .keep_alive(false)
@@ -96,8 +101,23 @@ pub(super) async fn serve(
     let _ = timeout(LINGER_TIMEOUT, close).await;
 }
 
+/// Returns the hash of the request's bearer token. The time of a comparison of hashes reveals
+/// nothing about the right token.
+fn token_of<B>(request: &Request<B>) -> Option<TokenHash> {
+    let (scheme, token) = request
+        .headers()
+        .get(AUTHORIZATION)?
+        .to_str()
+        .ok()?
+        .split_once(' ')?;
+    scheme
+        .eq_ignore_ascii_case("Bearer")
+        .then(|| TokenHash::of(token.trim()))
+}
+
 fn respond<B>(
     request: &Request<B>,
+    token: Option<TokenHash>,
     page: impl FnOnce(Format) -> Option<String>,
 ) -> hyper::http::Result<Response<String>> {
     let mut accepted = request.headers().get_all(ACCEPT).iter();
@@ -107,7 +127,12 @@ fn respond<B>(
         false => Format::Prometheus,
     };
     let refusal = |status, text: &str| (status, "text/plain; charset=utf-8", format!("{text}\n"));
-    let (status, content_type, body) = if request.uri().path() != "/metrics" {
+    let (status, content_type, body) = if token.is_some() && token_of(request) != token {
+        refusal(
+            StatusCode::UNAUTHORIZED,
+            "send the bearer token of replctl certs metrics",
+        )
+    } else if request.uri().path() != "/metrics" {
         refusal(StatusCode::NOT_FOUND, "the only page is /metrics")
     } else if ![Method::GET, Method::HEAD].contains(request.method()) {
         refusal(StatusCode::METHOD_NOT_ALLOWED, "use GET or HEAD")
@@ -119,8 +144,11 @@ fn respond<B>(
             "cannot encode the metrics",
         )
     };
-    Response::builder()
-        .status(status)
+    let mut response = Response::builder().status(status);
+    if status == StatusCode::UNAUTHORIZED {
+        response = response.header(WWW_AUTHENTICATE, "Bearer");
+    }
+    response
         .header(CONTENT_TYPE, content_type)
         .header(CONTENT_LENGTH, body.len())
         .header(CACHE_CONTROL, "no-store")
@@ -136,10 +164,17 @@ mod tests {
 
     /// Returns the response to a client that ends its output after the request.
     async fn answer(request: &str) -> String {
+        answer_with(None, request).await
+    }
+
+    async fn answer_with(token: Option<TokenHash>, request: &str) -> String {
         let (mut client, server) = tokio::io::duplex(1 << 16);
         client.write_all(request.as_bytes()).await.unwrap();
         client.shutdown().await.unwrap();
-        serve(Box::new(server), |format| Some(format!("{format:?}"))).await;
+        serve(Box::new(server), token, |format| {
+            Some(format!("{format:?}"))
+        })
+        .await;
         let mut text = String::new();
         client.read_to_string(&mut text).await.unwrap();
         text
@@ -173,6 +208,24 @@ mod tests {
             let text = answer(request).await;
             let (head, rest) = text.split_once("\r\n\r\n").unwrap();
             assert_eq!((&head[9..12], rest), (status, body), "{request:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn only_the_token_opens_a_page_that_has_one() {
+        let hash = TokenHash::of("right");
+        for (header, status) in [
+            ("Authorization: Bearer right", "200"),
+            ("authorization: bearer right", "200"),
+            ("Authorization: Bearer wrong", "401"),
+            ("Authorization: Basic right", "401"),
+            (&format!("Authorization: Bearer {hash}"), "401"),
+            ("Host: a", "401"),
+        ] {
+            let request = format!("GET /metrics HTTP/1.1\r\n{header}\r\n\r\n");
+            let text = answer_with(Some(hash), &request).await;
+            assert_eq!(&text[9..12], status, "{header}");
+            assert_eq!(text.ends_with("Prometheus"), status == "200");
         }
     }
 

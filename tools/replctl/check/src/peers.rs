@@ -24,7 +24,7 @@ use repl_cluster::admin::last_host::LastHost;
 use repl_cluster::admin::problem::Problem;
 use repl_cluster::admin::remote::{GreetError, exchange, greet, least_timeout, unreachable};
 use repl_cluster::admin::{Membership, PeerStatus, Severity, Status, feed};
-use repl_cluster::config::{Config, MetricsListen, Node};
+use repl_cluster::config::{Config, Node};
 use repl_cluster::host::net::packet_bytes;
 use replicator::wire::hello::{Hello, HelloError};
 use replicator::wire::numbers::NodeList;
@@ -106,10 +106,7 @@ pub(super) fn own_addresses(&Host { node, .. }: &Host<'_>) -> Vec<Outcome> {
     let addresses = [
         Some(("address", node.address)),
         node.nbd_listen.map(|a| ("nbd_listen", a)),
-        match node.metrics_listen {
-            Some(MetricsListen::Tcp(address)) => Some(("[metrics] listen", address)),
-            _ => None,
-        },
+        node.metrics_address().map(|a| ("[metrics] listen", a)),
     ];
     let addresses = addresses.into_iter().flatten();
     let check = |(key, address)| match node.starts_without(address) {

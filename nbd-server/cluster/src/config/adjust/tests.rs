@@ -170,6 +170,23 @@ fn an_address_that_overlaps_the_current_one_needs_a_restart() {
 }
 
 #[test]
+fn open_metrics_keep_their_token_until_the_restart_that_closes_them() {
+    let with = |digit: &str| {
+        let hash = digit.repeat(64);
+        format!("{FILE}[metrics]\nlisten = '0.0.0.0:9783'\ntoken_sha256 = '{hash}'")
+    };
+    let running = parsed(&with("1"));
+    let local = format!("{FILE}[metrics]\nlisten = '127.0.0.1:9783'");
+    let closed = adjusted(&running, &local).unwrap();
+    assert_eq!(closed.restart, ["[metrics]"]);
+    assert_eq!(closed.config.nodes, running.nodes);
+    assert_eq!(
+        adjusted(&running, &with("2")).unwrap().changed,
+        ["[metrics]"]
+    );
+}
+
+#[test]
 fn each_setting_is_reported_by_itself_and_applies_at_its_time() {
     let running = parsed(FILE);
     for (more, name, is_deferred) in [

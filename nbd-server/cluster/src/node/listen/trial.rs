@@ -50,10 +50,9 @@ pub(crate) fn try_listeners(
 }
 
 fn addresses(node: &Node) -> impl Iterator<Item = (&'static str, SocketAddr)> {
-    let metrics = match node.metrics_listen {
-        Some(MetricsListen::Tcp(address)) => Some(("[metrics] listen", address)),
-        _ => None,
-    };
+    let metrics = node
+        .metrics_address()
+        .map(|address| ("[metrics] listen", address));
     let nbd = node.nbd_listen.filter(|_| node.role == NodeRole::Data);
     let nbd = nbd.map(|address| ("nbd_listen", address));
     let spares = node.spare_addresses().iter();

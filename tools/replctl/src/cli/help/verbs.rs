@@ -107,6 +107,15 @@ pub(super) const VERBS: &[VerbHelp] = &[
         page: "guides/tls.md",
     },
     VerbHelp {
+        verb: "certs metrics",
+        examples: &[(
+            "Create the files for the cluster acme in ./acme",
+            "replctl certs metrics acme",
+        )],
+        related: &["certs roll", "adjust"],
+        page: "guides/fleet.md",
+    },
+    VerbHelp {
         verb: "certs nodes",
         examples: &[(
             "Create certificates that are valid for a year",

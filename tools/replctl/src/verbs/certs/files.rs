@@ -27,7 +27,7 @@ fn validity(days: u32) -> Validity {
     }
 }
 
-fn write(
+pub(super) fn write(
     rollback: &mut Rollback,
     file: &Path,
     text: &str,

@@ -2,6 +2,7 @@
 
 mod all;
 mod files;
+mod metrics;
 mod show;
 #[cfg(test)]
 mod tests;
@@ -87,6 +88,18 @@ enum Verb {
         #[arg(long, value_name = "N", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
     },
+    /// Create the credential for a central Prometheus
+    ///
+    /// Writes a token that opens only the metrics, and the certificate of the cluster's authority.
+    /// Prints the lines for the config file and for prometheus.yml. A second run keeps the token,
+    /// and renews the certificate.
+    Metrics {
+        /// Name of this cluster in Prometheus, such as the customer's
+        name: String,
+        /// Directory for the files [default: ./NAME]
+        #[arg(long, value_name = "DIR")]
+        dir: Option<PathBuf>,
+    },
     /// Print the enrolment for a witness
     ///
     /// Pass it to repl-witness add on the witness's host, or to replctl certs join if repld runs there.
@@ -151,6 +164,7 @@ pub(crate) fn certs(
         ),
         Some(Verb::Roll { secret, .. }) => secret::roll(config, node, secret.as_deref(), adjust),
         Some(Verb::Client { name, dir, days }) => files::client(config, node, &name, dir, days),
+        Some(Verb::Metrics { name, dir }) => metrics::credential(config, node, &name, dir),
         Some(Verb::Witness { name }) => enrolment::enrol(config, node, name.as_deref()),
         Some(Verb::Nodes { dir, days, names }) => files::nodes(config, dir, days, &names),
     }
