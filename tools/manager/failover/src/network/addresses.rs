@@ -11,7 +11,7 @@ use repl_cluster::manager::config::service::{ServiceConfig, VirtualAddress};
 
 use super::announce::Announcer;
 use super::interfaces::{self, Assignment};
-use super::{Goal, Permit, log, not_added};
+use super::{Goal, Permit, log, log_fault, not_added};
 
 /// The time between two renewals of an address's lifetime.
 pub(super) const RENEWAL: Duration = Duration::from_millis(1500);
@@ -89,7 +89,7 @@ impl Addresses {
         if interface.name != interfaces::LOOPBACK && interfaces::has_carrier(&interface) {
             held.announcer = announcer.or_else(|| {
                 Announcer::start(address.ip, interface, permit.clone())
-                    .map_err(log)
+                    .map_err(log_fault)
                     .ok()
             });
         }

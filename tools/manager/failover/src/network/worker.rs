@@ -192,7 +192,7 @@ impl Worker {
         let filter = self.filter(goal);
         let worker = std::thread::current();
         let run = self.run.get_or_insert_with(|| Run {
-            units: Watch::start(&goal.declared.units, log, move |_| worker.unpark()),
+            units: Watch::start(&goal.declared.units, log_fault, move |_| worker.unpark()),
             addresses: Addresses::default(),
         });
         let members = run.units.current().members().to_vec();

@@ -199,7 +199,7 @@ impl Duty {
 
 /// Closes the filter and removes the addresses. Kills the units as soon as a step fails.
 fn silence(order: &Order, run_dir: &Path) -> Result<(), String> {
-    let kill = |_: &String| repl_service::processes::kill(&order.units).unwrap_or_else(log);
+    let kill = |_: &String| repl_service::processes::kill(&order.units).unwrap_or_else(log_fault);
     let filter = match order.filter {
         Some(ids) => Filter::open(ids, run_dir).ok(),
         // The sender has only just started.
