@@ -28,7 +28,6 @@ cp -a %{tree}/. %{buildroot}
 mv %{buildroot}/usr/share/zsh/vendor-completions %{buildroot}/usr/share/zsh/site-functions
 
 %post
-# The members of this group may run "replctl status --nagios".
 groupadd --system --force replicator-monitor
 if [ "$1" -gt 1 ]; then
     echo 'replicator: running programs are not replaced. Run "replctl check" for the remaining steps of this update.'

@@ -18,7 +18,7 @@ need dh unshare nbdcopy mmdebstrap
 scratch
 root=$T/root
 
-options=(--variant=essential)
+options=(--variant=essential --include=passwd)
 # Debian 12 would otherwise install Perl, only to merge /usr.
 [ "$debian_release" != 12 ] || options+=(--include=usr-is-merged --hook-dir=/usr/share/mmdebstrap/hooks/merged-usr)
 debian_timeout=300 make_debian "$root" "${options[@]}" > "$T/debian.log" 2>&1 &
@@ -49,7 +49,7 @@ deb=$(echo "$packages"/replicator_*.deb)
 if [ -n "$lint" ]; then
     rpm -qp --scripts "$packages"/*.rpm > "$T/scripts"
     grep -q "replctl check" "$T/scripts" || die "the .rpm does not point to replctl check"
-    ! grep -vxE "(postinstall|preuninstall) scriptlet .*|if . ..1. (-gt 1|-eq 0) .; then| */usr/lib/replicator/show-stores| *echo '[^']*'|fi|" "$T/scripts" || die "the .rpm does more than that"
+    ! grep -vxE "(postinstall|preuninstall) scriptlet .*|if . ..1. (-gt 1|-eq 0) .; then| */usr/lib/replicator/show-stores| *echo '[^']*'|fi|groupadd --system --force replicator-monitor|" "$T/scripts" || die "the .rpm does more than that"
     said=$(lintian --allow-root "$deb" 2>&1) && [ -z "$said" ] || die "lintian: $said"
     say "packages are built, lintian has nothing to say"
 fi
@@ -105,6 +105,7 @@ dpkg() { "${inside[@]}" dpkg "$@" > "$T/dpkg.log" 2>&1 || die "dpkg $*: $(cat "$
 cp "$deb" "$root/first.deb"
 dpkg --install /first.deb
 nothing_started "installing"
+grep -q '^replicator-monitor:.*:$' "$root/etc/group" || die "the package has not created its group"
 say "installed, and nothing was started or enabled"
 "${inside[@]}" replctl demo --json > "$T/demo.log" 2>&1 || die "replctl demo"
 say "the demo runs there"
