@@ -10,6 +10,7 @@ mod help;
 mod helpers;
 mod lost_points;
 mod managed;
+mod nagios;
 mod new_config;
 mod requests;
 mod storage;
@@ -30,6 +31,7 @@ use repl_base::nodes::room::{Need, Survey};
 use repl_base::nodes::send::{send, send_with_bar};
 use repl_base::nodes::ssh::is_caller_brief;
 use repl_base::system::host::host_name;
+use repl_base::text::{Priority, log};
 use repl_base::ui::bar::{Waiting, Watcher};
 use repl_base::ui::explain;
 use repl_base::ui::output::{is_brief, print, set_brief};
@@ -93,7 +95,10 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
             let text = suggest::suggestion(&args, &error)
                 .unwrap_or_else(|| usage_line(&command(), &args, &error));
             let failure = Failure::Usage(text);
-            eprintln!("replctl: {}", failure.line());
+            if nagios::is_meant(&args) {
+                return nagios::refuse(&failure);
+            }
+            log(Priority::Error, &failure.line());
             return failure.exit_code().into();
         }
         Err(help) => {
@@ -108,6 +113,9 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     if !only_config::is_named(&matches) && !matches!(cli.verb, Verb::Init(_)) {
         cli.config = only_config::or_default(&cli.config, cli.node.as_deref());
     }
+    if let Verb::Status { nagios: true, .. } = cli.verb {
+        return nagios::run(&cli.verb, &cli.config, cli.node);
+    }
     let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stdout());
     set_brief(is_caller_brief().unwrap_or(is_terminal && !cli.verbose));
     let advice = managed::Way::for_command(&cli.verb, &cli.config, cli.node.as_deref());
@@ -117,7 +125,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
             ExitCode::Done.into()
         }
         Err(failure) => {
-            eprintln!("replctl: {}", advice.refusal(&failure));
+            log(Priority::Error, &advice.refusal(&failure));
             failure.exit_code().into()
         }
     }
@@ -239,7 +247,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
     }
     let (config, confirm) = (&config, |loss: &str| confirm::loss(&config.resource, loss));
     match cli.verb {
-        Verb::Check { .. } => repl_check::check(config, node, &check::rows()),
+        Verb::Check { json, .. } => repl_check::check(config, node, &check::rows(), json),
         Verb::Certs(args) => {
             let answers =
                 |config: &Config, other: &Node| Client::connect_remote(config, node, other).is_ok();
@@ -342,6 +350,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             all: true,
             json,
             watch,
+            ..
         } => {
             let show = || all::show_all(config, node, json, watch);
             repl_drbd::with_progress(show, config, node, json, watch)

@@ -168,7 +168,9 @@ pub fn nbd_tcp(node: &Node) -> Result<Option<TcpListener>, ListenError> {
 pub fn metrics(node: &Node) -> Result<Option<Listener>, ListenError> {
     Ok(match &node.metrics_listen {
         None => None,
-        Some(MetricsListen::Tcp(address)) => Some(Listener::Tcp(tcp_listener(*address)?)),
+        Some(MetricsListen::Tcp(address) | MetricsListen::Tls(address, _)) => {
+            Some(Listener::Tcp(tcp_listener(*address)?))
+        }
         Some(MetricsListen::Unix(path)) => Some(Listener::Unix(open_to_all(path)?)),
     })
 }
@@ -197,7 +199,10 @@ pub fn own_listener(node: &Node, address: SocketAddr) -> Result<TcpListener, Lis
 }
 
 /// Binds a Unix socket that only this user can connect to. It never has a wider mode.
-fn unix_listener(path: &Path, setting: &'static str) -> Result<UnixListener, ListenError> {
+pub(super) fn unix_listener(
+    path: &Path,
+    setting: &'static str,
+) -> Result<UnixListener, ListenError> {
     remove_stale(path, setting)?;
     let make = || -> nix::Result<UnixListener> {
         let fd = socket(

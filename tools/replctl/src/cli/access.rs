@@ -28,9 +28,10 @@ pub(super) fn require(verb: &Verb, config: &Config, node: &Node) -> Result<(), F
     let (socket, meta) = (node.admin_socket(), node.meta_path());
     // The exit code is the one that each verb has when it cannot do its work.
     let (paths, code): (Vec<PathBuf>, _) = match verb {
-        Verb::Status { all: true, .. } | Verb::Top(_) | Verb::CanStop { .. } => {
-            (vec![key], ExitCode::Unreachable)
-        }
+        Verb::Status { all: true, .. }
+        | Verb::Status { nagios: true, .. }
+        | Verb::Top(_)
+        | Verb::CanStop { .. } => (vec![key], ExitCode::Unreachable),
         Verb::Create { .. }
         | Verb::Drbd(_)
         | Verb::Protect(_)

@@ -35,8 +35,11 @@ pub(super) enum Verb {
     /// A terminal gets only the names of the items that pass, and then the warnings and failures.
     Check {
         /// Only test whether this file could replace the config, before you install it
-        #[arg(long, value_name = "FILE")]
+        #[arg(long, value_name = "FILE", conflicts_with = "json")]
         new_config: Option<std::path::PathBuf>,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
     },
     /// Show or set up TLS encryption
     ///
@@ -145,6 +148,10 @@ pub(super) enum Verb {
         /// Print again at every change until interrupted; with --json, one line per change
         #[arg(long)]
         watch: bool,
+        /// Check the cluster for Nagios, Icinga or Zabbix: print one line, and exit with 0 (ok), 1
+        /// (degraded), 2 (down) or 3 (unknown). The group replicator-monitor may run this
+        #[arg(long, conflicts_with_all = ["json", "watch"])]
+        nagios: bool,
     },
     /// Explain a code that status or check printed
     ///

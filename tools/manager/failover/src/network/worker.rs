@@ -17,7 +17,7 @@ use super::addresses::{self, Addresses};
 use super::changes::Changes;
 use super::source::{self, Source};
 use super::strays::Strays;
-use super::{Exposure, Goal, Permit, Seen, Shared, interfaces, lock, log, not_added};
+use super::{Exposure, Goal, Permit, Seen, Shared, interfaces, lock, log_fault, not_added};
 
 /// The pause between two passes while nothing changes. A lost event delays a pass this long.
 const IDLE_PAUSE: Duration = Duration::from_secs(30);
@@ -137,7 +137,7 @@ impl Worker {
         if let Some(why) = &seen.impairment
             && seen.impairment != shared.seen.impairment
         {
-            log(format!("warning: {why}"));
+            log_fault(format!("warning: {why}"));
         }
         shared.seen = seen;
         drop(shared);
@@ -192,7 +192,7 @@ impl Worker {
         let filter = self.filter(goal);
         let worker = std::thread::current();
         let run = self.run.get_or_insert_with(|| Run {
-            units: Watch::start(&goal.declared.units, log, move |_| worker.unpark()),
+            units: Watch::start(&goal.declared.units, log_fault, move |_| worker.unpark()),
             addresses: Addresses::default(),
         });
         let members = run.units.current().members().to_vec();
