@@ -1,6 +1,7 @@
 //! `run_dir` is deleted under a running Primary.
 
 use integration::{BOUND, Scene, small};
+use repl_cluster::nbd_client::{Client, Uri};
 use tools::cluster::{Spec, exit};
 
 const OCF_NOT_RUNNING: i32 = 7;
@@ -33,4 +34,19 @@ fn pacemaker_is_never_told_that_a_repld_without_sockets_is_stopped() {
     assert_eq!(demoted.expect("it ends").code, exit::DONE);
     scene.cluster.terminate(0).expect("stopped");
     assert_eq!(monitor(&scene), OCF_NOT_RUNNING);
+}
+
+#[test]
+fn a_client_above_the_limit_is_told_why_it_is_refused() {
+    let mut scene = Scene::serving(small());
+    let mut clients = Vec::from_iter((0..64).map(|_| scene.open(0, "db")));
+    scene.await_status(0, "all are served", |s| {
+        s.volumes[0].nbd_clients == Some(64)
+    });
+    let refusal = Client::connect(&Uri::unix("db", scene.cluster.nbd_socket(0))).err();
+    let refusal = refusal.expect("a refusal").to_string();
+    assert!(refusal.contains("limit of 64 connections"), "{refusal}");
+    clients.pop();
+    scene.await_status(0, "one has left", |s| s.volumes[0].nbd_clients == Some(63));
+    clients.push(scene.open(0, "db"));
 }

@@ -102,11 +102,17 @@ impl Clients {
 
     /// Starts the negotiation with a new client.
     pub(super) fn admit(self: &Rc<Self>, stream: Stream) {
-        let transmitting: u32 = self.cx.snapshot().nbd_clients.iter().sum();
-        if transmitting >= NBD_CONNECTIONS_MAX {
-            return tracing::warn!("refused an NBD client: too many connections");
-        }
         runtime::spawn(Rc::clone(self).negotiate(stream, self.waiting.enter()));
+    }
+
+    /// Returns the refusal of a further client, if the data thread has no room for it.
+    fn check_room(&self) -> Result<(), String> {
+        if self.cx.snapshot().nbd_clients.iter().sum::<u32>() < NBD_CONNECTIONS_MAX {
+            return Ok(());
+        }
+        Err(format!(
+            "repld has reached its limit of {NBD_CONNECTIONS_MAX} connections: close one, and connect again"
+        ))
     }
 
     async fn negotiate(self: Rc<Self>, stream: Stream, ticket: Ticket) {
@@ -182,6 +188,10 @@ impl Clients {
                 session.export_query(),
             ) {
                 (Err(why), _) => Err(format!("this client is refused: {why}")),
+                (Ok(()), Some(_)) if let Err(why) = self.check_room() => {
+                    tracing::warn!("refused an NBD client: {why}");
+                    Err(why)
+                }
                 (Ok(()), None) => self.serving().map(|()| None),
                 (Ok(()), Some(query)) if !query.has_claim() => {
                     let serving = self.serving();
