@@ -114,19 +114,17 @@ pub(super) fn first(
 /// Parses the `spare_addresses` of a node. The caller looks for duplicates.
 pub(super) fn spares(table: &Table<'_>) -> Result<Vec<Located<SocketAddr>>> {
     let (key, example) = ("spare_addresses", "spare_addresses = [\"192.0.2.11:7789\"]");
+    let entries = table.get(key).and_then(|value| value.get_ref().as_array());
+    if let Some(extra) = entries.and_then(|entries| entries.get(SPARE_ADDRESSES_MAX)) {
+        return table.refuse(&extra.span(), Refusal::TooManySpareAddresses);
+    }
     let mut spares = Vec::new();
     for text in table.list(key, table.get(key), example)? {
         let spare = table.address(key, text)?;
-        let ip = spare.value.ip().to_canonical();
-        let refusal = if ip.is_unspecified() {
-            Refusal::Unspecified(spare.value.to_string())
-        } else if spares.len() == SPARE_ADDRESSES_MAX {
-            Refusal::TooManySpareAddresses
-        } else {
-            spares.push(spare);
-            continue;
-        };
-        return table.refuse(&spare.span, refusal);
+        if spare.value.ip().to_canonical().is_unspecified() {
+            return table.refuse(&spare.span, Refusal::Unspecified(spare.value.to_string()));
+        }
+        spares.push(spare);
     }
     Ok(spares)
 }
@@ -191,6 +189,11 @@ mod tests {
                 "same port",
             ),
             (four, "", "more than 3"),
+            (
+                &format!("[{}]", "'10.1.0.2:1',".repeat(65)),
+                "",
+                "more than 3",
+            ),
         ] {
             let error = parse(spares, more).unwrap_err();
             assert!(error.contains(refusal), "{error}");

@@ -27,7 +27,7 @@ pub enum ConfigError {
         file: PathBuf,
     },
     /// The file's content is invalid.
-    #[error("{}:{line}: {refusal}", file.display())]
+    #[error("{}:{line}: {}", file.display(), shortened(refusal))]
     Refused {
         /// The config file.
         file: PathBuf,
@@ -456,6 +456,18 @@ fn more_lines(more: usize) -> String {
         1 => "; another line has such characters too".to_owned(),
         more => format!("; {more} other lines have such characters too"),
     }
+}
+
+/// Returns a refusal without the middle of a very long value. Its end has the remedy.
+fn shortened(refusal: &Refusal) -> String {
+    const KEPT_BYTES: usize = 500;
+    let text = refusal.to_string();
+    if text.len() <= 3 * KEPT_BYTES {
+        return text;
+    }
+    let start = &text[..text.floor_char_boundary(KEPT_BYTES)];
+    let end = &text[text.floor_char_boundary(text.len() - KEPT_BYTES)..];
+    format!("{start}...{end}")
 }
 
 /// Suggests the multiples of 4 KiB below and above an unaligned size.

@@ -321,3 +321,18 @@ fn each_further_line_with_invisible_characters_counts_once() {
     let (line, _, more) = crate::config::text::invisible(text).unwrap();
     assert_eq!((line, more), (1, 2));
 }
+
+#[test]
+fn an_error_quotes_only_the_ends_of_a_huge_value() {
+    let huge = "\u{e9}x".repeat(300_000);
+    for (tables, remedy) in [
+        (format!("[scrub]\n'{huge}' = 1"), "valid keys are"),
+        (format!("[notify]\ncommand = '{huge}'"), "absolute"),
+    ] {
+        let error = with(&tables).unwrap_err();
+        assert!(
+            error.len() < 1200 && error.contains(remedy),
+            "{error:.2000}"
+        );
+    }
+}
