@@ -2,7 +2,7 @@
 //!
 //! The graph only says which ties the admin has written. Pacemaker's scheduler does the placement.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use repl_cluster::config::DEFAULT_FILE;
@@ -19,6 +19,25 @@ pub(crate) type IsOurs<'a> = &'a dyn Fn(&str) -> bool;
 
 /// Pairs of primitives, by their ids.
 type Ties<'a> = Vec<(&'a str, &'a str)>;
+
+/// Ties by their first primitive, so that a step along them needs no search.
+#[derive(Clone, Default)]
+struct Links<'a>(BTreeMap<&'a str, Vec<&'a str>>);
+
+impl<'a> Links<'a> {
+    fn add(&mut self, ties: impl IntoIterator<Item = (&'a str, &'a str)>) {
+        for (from, to) in ties {
+            self.0.entry(from).or_default().push(to);
+        }
+    }
+
+    fn add_both_ways(&mut self, ties: impl IntoIterator<Item = (&'a str, &'a str)>) {
+        self.add(
+            ties.into_iter()
+                .flat_map(|(one, other)| [(one, other), (other, one)]),
+        );
+    }
+}
 
 /// The job of a primitive in the service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,11 +83,11 @@ pub(crate) struct Graph<'a> {
     /// The device of `fence_repl`.
     pub(crate) fence: Option<&'a Element>,
     /// Primitives that can only run on the same host, in both directions.
-    together: Ties<'a>,
+    together: Links<'a>,
     /// Primitives that a colocation with a negative score separates.
     separated: Ties<'a>,
     /// Primitives of which the second starts after the first, and stops before it.
-    ordered: Ties<'a>,
+    ordered: Links<'a>,
 }
 
 pub(crate) fn device_of(resource: &Element) -> String {
@@ -77,10 +96,10 @@ pub(crate) fn device_of(resource: &Element) -> String {
 }
 
 /// Returns `from`, and all that the ties lead to.
-fn reach<'a>(ties: &Ties<'a>, from: &'a str) -> BTreeSet<&'a str> {
+fn reach<'a>(ties: &Links<'a>, from: &'a str) -> BTreeSet<&'a str> {
     let (mut found, mut open) = (BTreeSet::from([from]), vec![from]);
     while let Some(id) = open.pop() {
-        let next = ties.iter().filter(|tie| tie.0 == id).map(|tie| tie.1);
+        let next = ties.0.get(id).into_iter().flatten().copied();
         open.extend(next.filter(|id| found.insert(id)));
     }
     found
@@ -112,9 +131,9 @@ impl<'a> Graph<'a> {
             volume: ours("volume").find(|e| has_config(e))?,
             devices: ours("nbd").filter(|e| has_socket(e)).collect(),
             fence: primitives(cib).find(|e| e.get("type") == "fence_repl" && has_config(e)),
-            together: Vec::new(),
+            together: Links::default(),
             separated: Vec::new(),
-            ordered: Vec::new(),
+            ordered: Links::default(),
         };
         for element in cib.all() {
             match element.tag.as_str() {
@@ -124,8 +143,6 @@ impl<'a> Graph<'a> {
                 _ => {}
             }
         }
-        let reversed = Vec::from_iter(graph.together.iter().map(|tie| (tie.1, tie.0)));
-        graph.together.extend(reversed);
         Some(graph)
     }
 
@@ -133,9 +150,10 @@ impl<'a> Graph<'a> {
         let members = primitives(group).map(|member| self.members(member.id(), false));
         let ties = chain(&Vec::from_iter(members));
         let has = |name| !cib::own_meta(group, name).is_some_and(is_off);
-        self.ordered.extend(ties.iter().filter(|_| has("ordered")));
+        self.ordered
+            .add(ties.iter().copied().filter(|_| has("ordered")));
         self.together
-            .extend(ties.iter().filter(|_| has("collocated")));
+            .add_both_ways(ties.into_iter().filter(|_| has("collocated")));
     }
 
     fn add_colocation(&mut self, constraint: &'a Element) {
@@ -145,7 +163,7 @@ impl<'a> Graph<'a> {
         ties.extend(self.of_sets(constraint, |set| cib::is_promoted(set.get("role"))));
         let scores = Vec::from_iter(constraint.all().filter_map(|e| cib::score(e.get("score"))));
         if scores.contains(&INFINITY) {
-            self.together.extend(ties);
+            self.together.add_both_ways(ties);
         } else if scores.iter().any(|score| *score < 0) {
             self.separated.extend(ties);
         }
@@ -180,7 +198,7 @@ impl<'a> Graph<'a> {
         let is_void = order.get("first-action") == "promote" && order.get("then-action").is_empty();
         let mut ties = if is_void { Vec::new() } else { chain(&stages) };
         ties.extend(self.of_sets(order, |set| set.get("action") == "promote"));
-        self.ordered.extend(ties);
+        self.ordered.add(ties);
     }
 
     fn of_sets(&self, constraint: &'a Element, is_promoted: fn(&Element) -> bool) -> Ties<'a> {
@@ -228,8 +246,7 @@ impl<'a> Graph<'a> {
     /// Adds a colocation, and returns whether it was missing.
     pub(crate) fn join(&mut self, one: &'a Element, other: &'a Element) -> bool {
         let is_new = !self.are_together(one, other);
-        self.together
-            .extend([(one.id(), other.id()), (other.id(), one.id())]);
+        self.together.add_both_ways([(one.id(), other.id())]);
         is_new
     }
 
@@ -337,5 +354,24 @@ impl<'a> Graph<'a> {
         let all = single.flat_map(primitives).filter(belongs);
         all.filter(|e| e.id() != self.volume.id() && !cib::is_fence(e))
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::*;
+
+    /// The rules follow the ties once for each resource. A search for each step would take minutes.
+    #[test]
+    fn the_time_to_follow_a_chain_grows_only_with_its_length() {
+        let ids = Vec::from_iter((0..100_000).map(|number| format!("r{number}")));
+        let (mut links, began) = (Links::default(), Instant::now());
+        links.add(chain(&Vec::from_iter(
+            ids.iter().map(|id| vec![id.as_str()]),
+        )));
+        assert_eq!(reach(&links, "r1").len(), ids.len() - 1);
+        assert!(began.elapsed() < Duration::from_secs(30));
     }
 }
