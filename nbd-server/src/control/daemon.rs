@@ -13,6 +13,7 @@ use data_path::channel::{ControlEnd, DataHandle, Stream, ToControl};
 use data_path::reactor::exec::FatalSignals;
 use nix::sys::signal::{SigSet, Signal};
 use repl_cluster::admin::Status;
+use repl_cluster::admin::facts::topics::PACEMAKER_VIEW;
 use repl_cluster::admin::protocol::Request;
 use repl_cluster::config::Config;
 use repl_cluster::host::alarms;
@@ -43,7 +44,7 @@ use super::selffence::{Order, SelfFence, Watchdog};
 use super::sockets::{Door, Sockets};
 use super::space::Space;
 use super::status::StatusBuilder;
-use super::{checks, events, notify, runtime, store_changes};
+use super::{checks, events, notify, pacemaker_outages, runtime, store_changes};
 use crate::control::manager::outages::Outages;
 use crate::control::manager::service::Service;
 use repl_cluster::node::listen::Listeners;
@@ -288,6 +289,12 @@ impl Daemon {
             report,
             move || cluster.latest(),
             async move || outages.take_unsent().await,
+        ));
+        let (observers, outages) = (Rc::clone(&self.observers), Rc::clone(&self.outages));
+        runtime::spawn(pacemaker_outages::run(
+            Rc::clone(&self.cx),
+            move || observers.facts(None).get(&PACEMAKER_VIEW).ok(),
+            move |outage| outages.note(&[outage]),
         ));
         runtime::spawn(Rc::clone(&self.fencing).run(link));
         let clients = Rc::clone(&self.clients);

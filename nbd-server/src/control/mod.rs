@@ -24,6 +24,7 @@
 //! | `fencing` | the fence-peer handler |
 //! | `selffence` | disconnects clients and starves the watchdog without a lease |
 //! | `manager` | only for a service: relays its state and planned moves, and records each outage once |
+//! | `pacemaker_outages` | measures the outages of a service that Pacemaker runs |
 //! | `observers` | the facts of this host |
 //! | `cluster` | the peers' reports and facts, and the verdict on all nodes |
 //! | `status` | builds the status |
@@ -54,6 +55,7 @@ mod manager;
 mod metrics;
 mod notify;
 mod observers;
+mod pacemaker_outages;
 pub mod packets;
 mod peers;
 mod points;

@@ -17,7 +17,7 @@ use crate::host::unix;
 /// The time that Pacemaker's tools get for one view.
 pub const TIME_LIMIT: Duration = Duration::from_secs(10);
 /// The time that `repld` waits for the unit's answer.
-pub(crate) const ANSWER_LIMIT: Duration = TIME_LIMIT.saturating_add(Duration::from_secs(1));
+pub const ANSWER_LIMIT: Duration = TIME_LIMIT.saturating_add(Duration::from_secs(1));
 
 /// The reason for a missing view. On the wire it is its sentence, which 0.7.0 reads.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

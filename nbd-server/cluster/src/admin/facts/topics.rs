@@ -39,7 +39,8 @@ pub const HARDWARE: Topic<Vec<HardwareAddress>> = Topic::new("hardware", "interf
 pub const NOT_ENABLED: Topic<Vec<String>> = Topic::new("not-enabled", "enabled units", 30);
 /// Whether Pacemaker manages the node.
 pub(crate) const PACEMAKER: Topic<bool> = Topic::new("pacemaker", "cluster managers", 30);
-pub(crate) const PACEMAKER_VIEW: Topic<View> = Topic::new("pacemaker-view", "resources", 10);
+/// The latest answer of `replicator-pacemaker@.service`.
+pub const PACEMAKER_VIEW: Topic<View> = Topic::new("pacemaker-view", "resources", 10);
 /// [`View::risks`] of the last view.
 pub(crate) const RISKS: Topic<Vec<Finding>> = Topic::new("risks", "resources", 10);
 pub(crate) const EQUIPMENT: Topic<Equipment> = Topic::new("equipment", "programs", 30);
