@@ -162,6 +162,7 @@ page_status() {
     power_on pbx-b
     works_on pbx-a
     steps "Which faults happened earlier?"
+    steps "Collect an incident for support"
     typed pbx-a "replctl top"
 }
 

@@ -287,7 +287,8 @@ fn events_are_kept_and_can_be_read_on_a_stopped_node() {
         .cluster
         .expect_done(1, &["events", "--since", "1h", "--readable"]);
     let told = told.expect("answers").stdout;
-    for sentence in ["repld started", "is Primary now", "command promote: done"] {
+    assert!(told.contains("replctl promote): promote: done"), "{told}");
+    for sentence in ["repld started", "is Primary now"] {
         assert!(told.contains(&format!(" UTC  pbx-b  {sentence}")), "{told}");
     }
     let none = scene

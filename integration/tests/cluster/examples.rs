@@ -119,6 +119,8 @@ impl Operator {
                 "replctl can-stop --wait 3600",
                 "replctl explain no-quorum",
                 "replctl events --since 12h",
+                "replctl events --all",
+                "replctl incident",
                 "replctl top",
                 "replctl points",
                 "replctl undo --json",

@@ -28,6 +28,7 @@ mod findings;
 mod force;
 mod holding;
 mod host_checks;
+mod incident;
 mod invalidate;
 mod membership;
 mod metrics;

@@ -1,6 +1,7 @@
 //! The operating system: files, mounts, block devices, locks, sockets, programs and the clock.
 //! Nothing here knows the config.
 
+pub mod actor;
 pub mod alarms;
 pub mod atomic_file;
 pub mod child;

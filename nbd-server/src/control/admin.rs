@@ -20,8 +20,8 @@ use repl_cluster::host::{clock, ticks};
 use repl_cluster::manager::admin::service::{ServiceRequest, ServiceView};
 use tokio::sync::watch;
 
-use crate::control::common::Context;
 use crate::control::common::limits::{ADMIN_CONNECTIONS_MAX, REMOTE_CONNECTIONS_MAX, Slot, Slots};
+use crate::control::common::{Caller, Context};
 use crate::control::runtime::Socket;
 
 /// How long a new connection may take to send its first request.
@@ -56,7 +56,7 @@ pub(super) trait Handler {
     /// Returns the state of the service.
     fn service(&self) -> ServiceView;
     /// Carries out a request that has a single answer.
-    async fn answer(&self, request: Request) -> Result<Response, AdminError>;
+    async fn answer(&self, caller: &Caller, request: Request) -> Result<Response, AdminError>;
     /// Called after the success of a restart request was sent, or could not be sent.
     fn on_restart_answered(&self);
     /// Called when a connection ends on which `replctl auto-failover` has reported.
@@ -101,12 +101,16 @@ impl Admin {
     pub(super) async fn serve_local(&self, handler: &impl Handler, stream: Stream) {
         let ticket = self.waiting.enter();
         let admitted = admit(&stream);
+        let caller = Caller::on(&stream);
         let socket = match Socket::new(stream) {
             Ok(socket) => socket,
             Err(error) => return tracing::warn!("refused an admin connection: {error}"),
         };
         let done = match admitted {
-            Ok(()) => self.serve(handler, &socket, ticket, Origin::Host).await,
+            Ok(()) => {
+                self.serve(handler, &socket, ticket, Origin::Host, &caller)
+                    .await
+            }
             Err(refusal) => send_line(&socket, &Response::Error(refusal)).await,
         };
         if let Err(error) = done {
@@ -121,6 +125,7 @@ impl Admin {
         socket: &Socket,
         ticket: Ticket,
         origin: Origin,
+        caller: &Caller,
     ) -> io::Result<()> {
         let slots = match origin {
             Origin::Host => &self.local,
@@ -192,7 +197,7 @@ impl Admin {
                         reporter.get_or_insert_with(|| Reporter(handler));
                     }
                     handler
-                        .answer(request)
+                        .answer(caller, request)
                         .await
                         .unwrap_or_else(Response::Error)
                 }
@@ -338,6 +343,7 @@ impl Origin {
             Request::ReleaseLease { .. } => has_data,
             Request::Inventory { .. } | Request::FileSummary { .. } => has_data,
             Request::OfferRecord { .. } | Request::Room { .. } => has_data,
+            Request::History { .. } => has_data,
             Request::Facts { .. } | Request::Follow { .. } => self != Self::Network,
             Request::OmitRepeats | Request::FollowService => true,
             _ => self == Self::Host,
@@ -380,6 +386,13 @@ mod tests {
             ),
             (Request::Facts { anew: false }, [true, true, false]),
             (Request::Follow { period_ms: 0 }, [true, true, false]),
+            (
+                Request::History {
+                    is_rotated: false,
+                    offset_bytes: 0,
+                },
+                [true, true, false],
+            ),
             (take, [true, false, false]),
             (Request::Events, [true, false, false]),
             (Request::AwaitNews { limit_ms: 0 }, [true, false, false]),

@@ -1,5 +1,6 @@
 //! What several parts of the control thread need. Nothing here knows a part.
 
+mod caller;
 mod changes;
 mod check_schedule;
 mod context;
@@ -19,6 +20,7 @@ pub(crate) mod shared_report;
 mod trust;
 mod undo;
 
+pub(crate) use self::caller::Caller;
 pub(crate) use self::context::{ANSWER_TIMEOUT, Context, await_data_thread, stopping};
 pub(crate) use self::history::resource_event;
 pub(crate) use self::link_state::LinkState;

@@ -31,7 +31,7 @@ use super::backups::Backups;
 use super::clients::Clients;
 use super::cluster::Cluster;
 use super::commands::Commands;
-use super::common::{Context, Probes, Trust, shared_report};
+use super::common::{Caller, Context, Probes, Trust, shared_report};
 use super::fencing::Fencing;
 use super::holds::Holds;
 use super::metrics::Metrics;
@@ -214,7 +214,10 @@ impl Daemon {
                 timeout_ms,
                 force: false,
             };
-            daemon.answer(promote).await.map(drop)
+            daemon
+                .answer(&Caller::Named("repld, after its restart"), promote)
+                .await
+                .map(drop)
         });
     }
 
@@ -242,9 +245,10 @@ impl Daemon {
             Ok((_, node)) if !node.runs_repl_witness() => Origin::OwnWitness,
             _ => Origin::Network,
         };
+        let caller = Caller::Node(reader.from.to_string());
         if let Err(error) = self
             .admin
-            .serve(&*self, &reader.socket, reader.ticket, origin)
+            .serve(&*self, &reader.socket, reader.ticket, origin, &caller)
             .await
         {
             tracing::debug!("a status connection from another node ended: {error}");

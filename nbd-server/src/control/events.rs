@@ -133,7 +133,7 @@ mod tests {
             ("demote", Ok(())),
             ("demote", Ok(())),
         ] {
-            bench.cx.history.record_command(command.into(), &result);
+            bench.cx.history.record_command("anna", command, &result);
         }
         assert_eq!(bench.run(bench.recorded()).len(), 5);
     }

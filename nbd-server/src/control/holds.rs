@@ -268,7 +268,7 @@ impl Holds {
                 self.jobs.borrow_mut().hold_ended(now_s());
                 let result = self.cx.execute(AdminCommand::ResumeIo).await;
                 let command = format!("resume-io (the limit of {seconds} s has passed)");
-                return self.cx.history.record_command(command, &result);
+                return self.cx.history.record_command("repld", &command, &result);
             }
             tokio::select! {
                 () = &mut passed => {}

@@ -74,7 +74,11 @@ pub(super) async fn resume(cx: &Context, timeout_ms: u64) -> Result<(), AdminErr
     match &result {
         Ok(()) => {
             let done = Ok(repl_cluster::admin::protocol::Response::DONE);
-            (cx.history).record_command("promote (for a waiting device)".to_owned(), &done);
+            (cx.history).record_command(
+                "the holder of a device",
+                "promote (for a waiting device)",
+                &done,
+            );
         }
         Err(error) if error.code == ExitCode::OtherPrimary => forget(cx),
         Err(_) => {}

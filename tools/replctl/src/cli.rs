@@ -6,6 +6,7 @@ mod adjust;
 mod all;
 mod can_stop;
 mod confirm;
+mod events;
 mod help;
 mod helpers;
 mod lost_points;
@@ -41,8 +42,8 @@ use repl_service_check as check;
 use repl_volume::attach;
 use repl_volume::create::{self, Contents};
 
-use crate::verbs::{certs, demo, dump, init, ocf, verify};
-use requests::{HistoryForm, invalidate, show_events, show_history, show_status};
+use crate::verbs::{certs, demo, dump, incident, init, ocf, verify};
+use requests::{invalidate, show_status};
 use verb::Verb;
 
 /// Set up, operate and diagnose a replicated disk
@@ -195,6 +196,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         } => {
             return adjust::adjust(&cli.config, &name, dry_run, timeout * 1000);
         }
+        Verb::Incident(args) => return incident::run(&cli.config, &name, &args, events::sentences),
         // These verbs work on the file or the disks, or start a service from the file.
         Verb::Check
         | Verb::Certs(_)
@@ -208,7 +210,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         | Verb::AddVolume { .. }
         | Verb::AutoFailover { .. }
         | Verb::Web { .. } => Config::load(&cli.config)?,
-        Verb::Status { .. } | Verb::Top(_) | Verb::Events { .. } | Verb::CanStop { .. } => {
+        Verb::Status { .. } | Verb::Top(_) | Verb::Events(_) | Verb::CanStop { .. } => {
             in_use::load(&cli.config, &name, Renamed::Follow)?
         }
         _ => in_use::load(&cli.config, &name, Renamed::Refuse)?,
@@ -243,7 +245,11 @@ fn run(cli: Cli) -> Result<(), Failure> {
             certs::certs(config, node, args, &adjust, &answers)
         }
         Verb::Move(args) => repl_operate::relocate::run_command(config, node, &args),
-        Verb::Drill(args) => repl_operate::relocate::drill::run(config, node, &args, &confirm),
+        Verb::Drill(args) => {
+            let result = repl_operate::relocate::drill::run(config, node, &args, &confirm);
+            repl_base::nodes::events::keep_command(node, "drill", &result);
+            result
+        }
         Verb::Maintenance(args) => repl_operate::relocate::orders::maintenance(config, node, &args),
         Verb::Service(args) => repl_operate::relocate::orders::service(config, node, &args),
         Verb::Drbd(args) => repl_drbd::run(config, node, &args, &confirm::give_up_drbd),
@@ -478,18 +484,11 @@ fn run(cli: Cli) -> Result<(), Failure> {
             };
             dump::dump(config, node, options)
         }
-        Verb::Events {
-            since: Some(since),
-            readable,
-            raw,
-            json,
-        } => show_history(node, since, HistoryForm::of(readable, raw, json)),
-        Verb::Events {
-            since: None, json, ..
-        } => show_events(node, json),
+        Verb::Events(args) => events::run(config, node, &args),
         Verb::Init(_)
         | Verb::Adjust { .. }
         | Verb::Explain { .. }
+        | Verb::Incident(_)
         | Verb::Demo(_)
         | Verb::Attach(_)
         | Verb::Detach(_)

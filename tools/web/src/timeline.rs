@@ -86,6 +86,8 @@ impl Past {
                 }
                 if let Some(command) = text("command") {
                     let outcome = text("outcome").unwrap_or("done");
+                    let result = text("result").map(|result| format!(" ({result})"));
+                    let outcome = outcome.to_owned() + &result.unwrap_or_default();
                     say(
                         Weight::Note,
                         match text("by") {

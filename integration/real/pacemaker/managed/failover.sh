@@ -16,6 +16,11 @@ query() { [ -z "${DATABASE:-}" ] || expect "$active" 0 "cd /; runuser -u postgre
 query "drop table if exists calls; create table calls as select 4711"
 power_off "$active"
 wait_for 40 "another host takes over" has_left "$active"
-power_on "$active"
+lost=$active
+wait_for 40 "the outage is recorded" gives "$standby" 0 "replctl events --all --readable" \
+    "the service moved from $lost to .* after an outage of .*: $lost stopped answering" "pacemaker.service (replctl ocf): promote: done"
+power_on "$lost"
 settle
+# Only this test has a real journal. The hosts have no ssh.
+expect "$active" 0 "tar -xzOf \$(replctl incident)" "repld@pbx.service repld: " "pacemaker.service pacemaker-contr: " "$lost stopped answering"
 query "table calls" 4711

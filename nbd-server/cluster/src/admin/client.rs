@@ -445,6 +445,7 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
         Request::Status
         | Request::Watch
         | Request::Events
+        | Request::History { .. }
         | Request::Facts { .. }
         | Request::Follow { .. }
         | Request::FollowService

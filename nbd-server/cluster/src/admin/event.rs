@@ -48,6 +48,32 @@ pub enum EventObject {
     Peer,
 }
 
+impl Event {
+    /// Returns the entry for a command that has ended now. `by` names its sender.
+    #[must_use]
+    pub fn command(resource: &str, by: &str, command: &str, outcome: &str) -> Self {
+        let changes = [("by", by), ("command", command), ("outcome", outcome)];
+        Self {
+            time: timestamp(SystemTime::now()),
+            kind: EventKind::Change,
+            what: EventObject::Resource,
+            name: resource.to_owned(),
+            changes: changes
+                .map(|(key, text)| (key.to_owned(), text.into()))
+                .into(),
+        }
+    }
+}
+
+/// Consecutive events of one history file, for another host.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryPart {
+    /// The events, oldest first.
+    pub events: Vec<Event>,
+    /// The offset of the next part. `None` at the end of the file.
+    pub next_bytes: Option<u64>,
+}
+
 impl fmt::Display for Event {
     /// Formats the event as `TIME change peer pbx-b connection:Connecting replication:Off`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -59,7 +59,7 @@ pub use catalogue::rewinds;
 pub use catalogue::{backups, faults, load};
 pub use data_path::channel::{AdminError, ExitCode, UnknownExitCode};
 pub use diagnosis::Diagnosis;
-pub use event::{Event, EventKind, EventObject, changes, timestamp};
+pub use event::{Event, EventKind, EventObject, HistoryPart, changes, timestamp};
 pub use finding::{Finding, Severity, UnlistedNode};
 pub use line::bounded_line;
 pub use line::{LineBuffer, LineError};

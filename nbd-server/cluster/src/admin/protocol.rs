@@ -34,6 +34,13 @@ pub enum Request {
     },
     /// Streams [`Response::Event`]: the present state as `exists` events, then every change.
     Events,
+    /// Reads a part of the event history: [`Response::History`].
+    History {
+        /// Whether to read the older of its two files.
+        is_rotated: bool,
+        /// 0, or the `next_bytes` of the last part.
+        offset_bytes: u64,
+    },
     /// Returns [`Response::Facts`].
     Facts {
         /// Whether the observers run first.
@@ -390,6 +397,7 @@ impl Request {
             | Self::Watch
             | Self::AwaitNews { .. }
             | Self::Events
+            | Self::History { .. }
             | Self::Facts { .. }
             | Self::Follow { .. }
             | Self::FollowService
@@ -474,6 +482,8 @@ pub enum Response {
     },
     /// The answer to `events`.
     Event(Event),
+    /// The answer to `history`, or the reason why the file cannot be read.
+    History(Result<super::HistoryPart, String>),
     /// The facts of the node's host.
     Facts(Facts),
     /// The counters of the node's I/O since `repld` started.

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{Builder, JoinHandle};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 
@@ -22,4 +23,17 @@ pub fn spawn_awaited<T: Send + 'static>(
     let (sender, result) = oneshot::channel();
     // The caller may have stopped waiting.
     spawn(name, move || drop(sender.send(work()))).map(|_| result)
+}
+
+/// Waits up to `limit` for work that may hang on a disk. Late work keeps its thread.
+pub fn within<T: Send + 'static>(
+    limit: Duration,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    let (sender, result) = std::sync::mpsc::channel();
+    spawn("limited", move || drop(sender.send(work())))?;
+    result.recv_timeout(limit).map_err(|_| {
+        let text = format!("no result in {} s", limit.as_secs());
+        io::Error::new(io::ErrorKind::TimedOut, text)
+    })
 }

@@ -5,18 +5,21 @@
 //! Writes are not flushed, and a power cut can lose the last seconds.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::SystemTime;
 
-use crate::admin::{Event, timestamp};
+use crate::admin::{Event, HistoryPart, LINE_BYTES_MAX, timestamp};
 use crate::config::Node;
 use crate::host::threads::spawn;
 
 /// The maximum size of one history file.
 pub const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// The most of a file that one [`HistoryPart`] covers, so that it fits a line of the admin protocol.
+const PART_BYTES: usize = LINE_BYTES_MAX / 4 * 3;
 
 /// The maximum number of events that wait for a slow disk.
 const WAITING_MAX: usize = 1024;
@@ -129,6 +132,37 @@ pub fn read_since(node: &Node, since: SystemTime) -> io::Result<Vec<Event>> {
     Ok(events)
 }
 
+/// Returns the events that begin at an offset in one of the two files.
+///
+/// # Errors
+/// Fails if the file exists but cannot be read.
+pub fn read_part(node: &Node, is_rotated: bool, offset_bytes: u64) -> io::Result<HistoryPart> {
+    let path = node.events_file();
+    let mut file = match File::open(if is_rotated {
+        rotated_path(&path)
+    } else {
+        path
+    }) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(HistoryPart::default()),
+        opened => opened?,
+    };
+    let mut bytes = Vec::new();
+    file.seek(SeekFrom::Start(offset_bytes))?;
+    file.take(PART_BYTES as u64).read_to_end(&mut bytes)?;
+    let has_more = bytes.len() == PART_BYTES;
+    // The next part has the line that this one has cut. A line longer than a part is skipped.
+    if let Some(end) = bytes.iter().rposition(|byte| has_more && *byte == b'\n') {
+        bytes.truncate(end + 1);
+    }
+    let lines = bytes.split(|byte| *byte == b'\n');
+    Ok(HistoryPart {
+        events: lines
+            .filter_map(|line| serde_json::from_slice(line).ok())
+            .collect(),
+        next_bytes: has_more.then(|| offset_bytes + bytes.len() as u64),
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::{Duration, UNIX_EPOCH};
@@ -154,6 +188,28 @@ mod tests {
              [[volume]]\nname = \"db\"\nsize = \"64MiB\"\n[journal]\nsize = \"64MiB\"\n"
         );
         Config::parse(Path::new("pbx.toml"), &text).unwrap().nodes[0].clone()
+    }
+
+    #[test]
+    fn the_parts_of_a_file_have_each_event_once_and_each_fits_a_line() {
+        let dir = tempfile::tempdir().unwrap();
+        let node = node(dir.path());
+        assert_eq!(read_part(&node, true, 0).unwrap(), HistoryPart::default());
+        let all = Vec::from_iter((0..300).map(|second| event(second, &"\u{fc}\"".repeat(200))));
+        for (index, one) in all.iter().enumerate() {
+            add(&node, one).unwrap();
+            if index == 100 {
+                add(&node, &event(0, &"x".repeat(3 * PART_BYTES))).unwrap();
+            }
+        }
+        let (mut read, mut next) = (Vec::new(), Some(0));
+        while let Some(offset_bytes) = next {
+            let part = read_part(&node, false, offset_bytes).unwrap();
+            assert!(crate::admin::to_line(&part).is_some());
+            read.extend(part.events);
+            next = part.next_bytes;
+        }
+        assert_eq!(read, all);
     }
 
     #[test]

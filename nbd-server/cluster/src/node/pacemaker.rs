@@ -23,11 +23,20 @@ pub fn manages(node: &Node) -> bool {
 
 /// Like [`manages`], for an observer, which must tell a failure from a host without Pacemaker.
 pub(super) fn observe(node: &Node) -> Seen<bool> {
-    let path = |name, default: &str| std::env::var_os(name).map_or(default.into(), PathBuf::from);
     Ok(
         has_started(&path("HA_RSCTMP", AGENT_STATE), &node.admin_socket())
-            || has_agent(&path("CIB_file", CIB))?,
+            || has_agent(&cib_file())?,
     )
+}
+
+fn path(variable: &str, default: &str) -> PathBuf {
+    std::env::var_os(variable).map_or(default.into(), PathBuf::from)
+}
+
+/// Returns the file with Pacemaker's stored configuration.
+#[must_use]
+pub fn cib_file() -> PathBuf {
+    path("CIB_file", CIB)
 }
 
 fn has_agent(cib: &Path) -> Seen<bool> {

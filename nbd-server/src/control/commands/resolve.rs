@@ -107,6 +107,7 @@ impl Commands {
             | Request::Watch
             | Request::AwaitNews { .. }
             | Request::Events
+            | Request::History { .. }
             | Request::Counters
             | Request::LastHour
             | Request::Facts { .. }

@@ -4,7 +4,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use repl_cluster::admin::{AdminError, Event, EventKind, EventObject, timestamp};
+use repl_cluster::admin::adjusted::Line;
+use repl_cluster::admin::{AdminError, Event, EventKind, EventObject, bounded_line, timestamp};
 use repl_cluster::node::history::Writer;
 use serde_json::Value;
 
@@ -15,7 +16,7 @@ pub(crate) struct History {
     /// `None` if the writer's thread could not be started.
     writer: Option<Writer>,
     /// The last recorded command and its outcome.
-    last_command: RefCell<(String, String)>,
+    last_command: RefCell<BTreeMap<String, Value>>,
 }
 
 impl History {
@@ -33,20 +34,39 @@ impl History {
         }
     }
 
-    /// Records a command and its outcome. A refusal that repeats the previous one is not recorded.
-    pub(crate) fn record_command<T>(&self, command: String, result: &Result<T, AdminError>) {
-        let outcome = match result {
-            Ok(_) => "done".to_owned(),
-            Err(error) => error.message.clone(),
-        };
-        let last = (command, outcome);
-        if self.last_command.replace(last.clone()) == last && result.is_err() {
+    /// Records a command with its sender and its outcome. A refusal that repeats the previous one is
+    /// not recorded.
+    pub(crate) fn record_command<T>(
+        &self,
+        by: &str,
+        command: &str,
+        result: &Result<T, AdminError>,
+    ) {
+        self.record_with_lines(by, command, result, &[]);
+    }
+
+    /// Like [`Self::record_command`], with the lines that `adjust` has printed.
+    pub(crate) fn record_with_lines<T>(
+        &self,
+        by: &str,
+        command: &str,
+        result: &Result<T, AdminError>,
+        lines: &[Line],
+    ) {
+        let outcome = result
+            .as_ref()
+            .map_or_else(|error| error.message.as_str(), |_| "done");
+        let mut event = Event::command(&self.resource, by, command, outcome);
+        if self.last_command.replace(event.changes.clone()) == event.changes && result.is_err() {
             return;
         }
-        let (command, outcome) = last;
-        let changes = [("command", command), ("outcome", outcome)];
-        let changes = changes.map(|(key, text)| (key.to_owned(), text.into()));
-        self.keep(resource_event(&self.resource, changes.into()));
+        if !lines.is_empty() {
+            let texts = Vec::from_iter(lines.iter().map(|line| bounded_line(&line.text)));
+            event
+                .changes
+                .insert("result".to_owned(), texts.join("; ").into());
+        }
+        self.keep(event);
     }
 }
 

@@ -15,13 +15,14 @@ use repl_cluster::manager::admin::files::{summary_path, text_part};
 use repl_cluster::manager::admin::offer::record_path;
 use repl_cluster::manager::admin::service::{ServiceRequest, ServiceView};
 use repl_cluster::manager::node::protection;
+use repl_cluster::node::history;
 use replicator::io::AdminCommand;
 
 use super::Daemon;
 use crate::control::adjust::{Order, Parts, Reload};
 use crate::control::admin::Handler;
-use crate::control::common::LinkState;
 use crate::control::common::deadlines::deadline_in;
+use crate::control::common::{Caller, LinkState};
 use crate::control::last_term;
 use repl_cluster::node::listen::ListenError;
 
@@ -48,12 +49,18 @@ impl Handler for Daemon {
         }
     }
 
-    async fn answer(&self, request: Request) -> Result<Response, AdminError> {
-        let command_line = request.command();
-        let result = self.dispatch(request).await;
-        if let Some(line) = command_line {
-            self.cx.history.record_command(line, &result);
-        }
+    async fn answer(&self, caller: &Caller, request: Request) -> Result<Response, AdminError> {
+        let Some(command) = request.command() else {
+            return self.dispatch(caller, request).await;
+        };
+        let (result, by) = tokio::join!(self.dispatch(caller, request), caller.name());
+        let lines = match &result {
+            Ok(Response::Done { lines, .. }) => lines.as_slice(),
+            _ => &[],
+        };
+        self.cx
+            .history
+            .record_with_lines(&by, &command, &result, lines);
         result
     }
 
@@ -101,12 +108,12 @@ impl Daemon {
             discard_points: false,
             may_lose: Vec::new(),
         };
-        if let Err(error) = self.answer(request).await {
+        if let Err(error) = self.answer(&Caller::Named("SIGHUP"), request).await {
             tracing::warn!("cannot reload the config file after SIGHUP: {error}");
         }
     }
 
-    async fn dispatch(&self, request: Request) -> Result<Response, AdminError> {
+    async fn dispatch(&self, caller: &Caller, request: Request) -> Result<Response, AdminError> {
         let reload = Reload {
             cx: &self.cx,
             trust: &self.trust,
@@ -126,7 +133,7 @@ impl Daemon {
                 if let ServiceRequest::Report(report) = &request {
                     self.outages.note(&report.outages);
                 }
-                let view = self.service.answer(request, || self.report())?;
+                let view = self.service.answer(caller, request, || self.report())?;
                 Ok(Response::Service(ServiceView {
                     handicap: self.cluster.handicap(),
                     ..view
@@ -204,6 +211,17 @@ impl Daemon {
                 };
                 let job = move || text_part(&file, offset_bytes).map_err(|error| error.to_string());
                 Ok(Response::FileSummary(self.cx.worker.run_or_say(job).await))
+            }
+            Request::History {
+                is_rotated,
+                offset_bytes,
+            } => {
+                let node = self.cx.node();
+                let job = move || {
+                    history::read_part(&node, is_rotated, offset_bytes)
+                        .map_err(|error| error.to_string())
+                };
+                Ok(Response::History(self.cx.worker.run_or_say(job).await))
             }
             Request::Inventory { query } => {
                 let (config, node) = (self.cx.config(), self.cx.node());

@@ -20,7 +20,7 @@ use repl_cluster::manager::admin::placement::Reach;
 use repl_cluster::manager::admin::service::{Move, ServiceReport, ServiceRequest, ServiceView};
 use repl_cluster::manager::admin::{networks, provider};
 
-use crate::control::common::Context;
+use crate::control::common::{Caller, Context};
 use crate::control::runtime;
 use register::Register;
 use served::Served;
@@ -268,6 +268,7 @@ impl Service {
     /// Carries out a request whose origin has been checked. `status` returns the node's status.
     pub(in crate::control) fn answer(
         &self,
+        caller: &Caller,
         request: ServiceRequest,
         status: impl FnOnce() -> Status,
     ) -> Result<ServiceView, AdminError> {
@@ -290,7 +291,8 @@ impl Service {
                     lock(&self.state).one_count_until = None;
                 }
                 let findings = self.report_findings(&report);
-                self.register.merge(report.orders);
+                self.register
+                    .merge(report.orders, "auto-failover, for another host");
                 lock(&self.state).report = Some((now + REPORT_LIFETIME, report));
                 self.cx.findings.set(SOURCE, Vec::new());
                 let lifetime_ms = u64::try_from(REPORT_LIFETIME.as_millis()).ok();
@@ -299,7 +301,7 @@ impl Service {
                     .findings
                     .set_of_program(source, &findings, lifetime_ms)?;
             }
-            ServiceRequest::Order(orders) => self.register.merge(orders),
+            ServiceRequest::Order(orders) => self.register.merge(orders, &caller.short_name()),
             ServiceRequest::Prepare(_) | ServiceRequest::Begin(_)
                 if self.register.orders().maintenance.is_on =>
             {
@@ -316,9 +318,11 @@ impl Service {
                 let begun = begun.and_then(|()| lock(&self.state).begin(&what));
                 begun.map_err(refused)?;
                 tracing::info!("the service moves to {}", what.to);
-                self.cx
-                    .history
-                    .record_command(format!("move {}", what.to), &Ok(()));
+                self.cx.history.record_command(
+                    &caller.short_name(),
+                    &format!("move {}", what.to),
+                    &Ok(()),
+                );
             }
             ServiceRequest::Cancel(what) => lock(&self.state).cancel(&what),
         }
@@ -400,12 +404,13 @@ mod tests {
     use super::*;
     use repl_cluster::admin::Connection;
 
+    const CALLER: Caller = Caller::Named("anna");
     const LIFETIME: Duration = Duration::from_secs(100);
 
     #[test]
     fn a_report_ends_with_its_connection_and_a_move_needs_a_data_node() {
         let service = Service::new(&crate::control::testing::Bench::new(2).cx);
-        let answer = |request| service.answer(request, crate::fixtures::example);
+        let answer = |request| service.answer(&CALLER, request, crate::fixtures::example);
         answer(ServiceRequest::Report(ServiceReport::default())).unwrap();
         service.withdraw_report();
         assert_eq!(answer(ServiceRequest::Show).unwrap().report, None);
@@ -481,7 +486,11 @@ mod tests {
                 ..ServiceReport::default()
             };
             service
-                .answer(ServiceRequest::Report(report), crate::fixtures::example)
+                .answer(
+                    &CALLER,
+                    ServiceRequest::Report(report),
+                    crate::fixtures::example,
+                )
                 .unwrap();
         };
         bench.cx.findings.set(
@@ -509,7 +518,7 @@ mod tests {
             ..ServiceReport::default()
         });
         Service::new(&bench.cx)
-            .answer(report, crate::fixtures::example)
+            .answer(&CALLER, report, crate::fixtures::example)
             .unwrap();
         assert_eq!(bench.codes(), [ServiceSilenced, ServiceImpaired]);
     }
@@ -562,7 +571,9 @@ mod tests {
                 offer,
                 ..ServiceReport::default()
             });
-            service.answer(request, crate::fixtures::example).unwrap();
+            service
+                .answer(&CALLER, request, crate::fixtures::example)
+                .unwrap();
             assert_eq!(watchers.map(|own| own.has_changed().unwrap()), expected);
         }
     }

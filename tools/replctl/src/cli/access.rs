@@ -40,7 +40,8 @@ pub(super) fn require(verb: &Verb, config: &Config, node: &Node) -> Result<(), F
         Verb::Dump { .. } => (vec![meta], ExitCode::Failed),
         Verb::Certs(_) => (vec![key], ExitCode::Failed),
         // These name the file that they cannot open, and may not need the daemon.
-        Verb::Check | Verb::Web { .. } | Verb::Events { since: Some(_), .. } => return Ok(()),
+        Verb::Check | Verb::Web { .. } => return Ok(()),
+        Verb::Events(args) if args.is_past() => return Ok(()),
         Verb::Attach(_) => (vec![node.nbd_socket()], ExitCode::Failed),
         _ => (vec![socket], ExitCode::Unreachable),
     };

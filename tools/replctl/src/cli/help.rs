@@ -34,7 +34,7 @@ const GROUPS: &[(&str, &str)] = &[
         "Last resorts, which can lose data",
         "invalidate confirm-stopped overrule-witness restore-vote",
     ),
-    ("Diagnosis", "top events verify dump"),
+    ("Diagnosis", "top events incident verify dump"),
 ];
 
 /// The verbs in the life of a protected service, in their order.

@@ -1,7 +1,7 @@
 //! Sends the verbs' requests to this node's `repld`, and prints the responses.
 
 use std::io::IsTerminal;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use repl_base::Failure;
 use repl_base::nodes::queries::{has_current_disks, report_within};
@@ -14,9 +14,8 @@ use repl_cluster::admin::client::{Client, ClientError};
 use repl_cluster::admin::file_system::FileSystem;
 use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::admin::undo::UndoStatus;
-use repl_cluster::admin::{Cause, Event, Status, feed};
+use repl_cluster::admin::{Cause, Status, feed};
 use repl_cluster::config::{Config, Node};
-use repl_cluster::node::history;
 use repl_operate::unapplied::Pending;
 use repl_operate::{reload, rollout};
 use serde::Serialize;
@@ -271,94 +270,6 @@ pub(super) fn show_status(
             return Ok(());
         }
     }
-}
-
-/// Prints the present state, then every change.
-pub(super) fn show_events(node: &Node, json: bool) -> Result<(), Failure> {
-    let mut client = Client::connect_to(node)?;
-    client.submit(&Request::Events)?;
-    loop {
-        let event = match client.receive(None)? {
-            Response::Event(event) => event,
-            other => return Err(Failure::of(other)),
-        };
-        if show(&event, json)? == Reader::Closed {
-            return Ok(());
-        }
-    }
-}
-
-fn show(event: &Event, json: bool) -> Result<Reader, Failure> {
-    let line = if json {
-        to_json(event, false)?
-    } else {
-        event.to_string()
-    };
-    print(&(line + "\n"))
-}
-
-/// The form in which `events --since` prints the history.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum HistoryForm {
-    /// The sentences of the web page.
-    Readable,
-    /// The lines of `events`.
-    Raw,
-    Json,
-}
-
-impl HistoryForm {
-    /// Without an option, a terminal gets sentences. A pipe gets the lines that scripts parse.
-    pub(super) fn of(readable: bool, raw: bool, json: bool) -> Self {
-        if json {
-            Self::Json
-        } else if readable || !raw && std::io::IsTerminal::is_terminal(&std::io::stdout()) {
-            Self::Readable
-        } else {
-            Self::Raw
-        }
-    }
-}
-
-/// Prints past events from the node's history file. `repld` need not be running.
-pub(super) fn show_history(
-    node: &Node,
-    since: SystemTime,
-    form: HistoryForm,
-) -> Result<(), Failure> {
-    let read = |since| {
-        history::read_since(node, since).map_err(|error| {
-            let (path, name) = (node.events_file(), &node.name);
-            failed!(
-                "{}: {error}; run this as root, on the host of {name}",
-                path.display()
-            )
-        })
-    };
-    if form == HistoryForm::Readable {
-        // A sentence depends on the state before it, so the timeline needs the older events too.
-        let events = read(SystemTime::UNIX_EPOCH)?;
-        let since = repl_cluster::admin::timestamp(since);
-        let lines = repl_web::timeline::sentences(&events).filter(|(time, _)| *time >= since);
-        let line = |(time, text): (String, String)| {
-            let time = time.split('.').next().unwrap_or_default().replace('T', " ");
-            format!("{time} UTC  {}  {text}\n", node.name)
-        };
-        let text: String = lines.map(line).collect();
-        if text.is_empty() {
-            eprintln!(
-                "replctl: nothing notable has happened on {} in that time",
-                node.name
-            );
-        }
-        return print(&text).map(drop);
-    }
-    for event in read(since)? {
-        if show(&event, form == HistoryForm::Json)? == Reader::Closed {
-            break;
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

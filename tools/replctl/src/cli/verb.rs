@@ -1,7 +1,5 @@
 //! The verbs and options of `replctl`. Their doc comments are the `--help` texts.
 
-use std::time::SystemTime;
-
 use clap::{Args, Subcommand};
 use repl_base::ui::help::seconds;
 use repl_drbd::DrbdArgs;
@@ -507,21 +505,17 @@ pub(super) enum Verb {
     /// Follow state changes, or show past ones
     ///
     /// Prints the current state, then one line for each change until interrupted.
-    Events {
-        /// Show this node's history instead, including commands and restarts: 12h, 30min, 2days, or
-        /// a UTC time such as 2026-01-31T22:00:00Z
-        #[arg(long, value_name = "TIME", value_parser = ago)]
-        since: Option<SystemTime>,
-        /// Print the history in sentences, as on the web page [default on a terminal]
-        #[arg(long, requires = "since", conflicts_with_all = ["raw", "json"])]
-        readable: bool,
-        /// Print every recorded change, as KEY:VALUE [default in a pipe]
-        #[arg(long, conflicts_with = "json")]
-        raw: bool,
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
-    },
+    Events(super::events::EventsArgs),
+    /// Collect the state of all hosts in one archive, for support
+    ///
+    /// The archive has the status and the events of all nodes, and each host's checks, logs,
+    /// versions and config. Secrets and the output of your own programs are left out. Host names,
+    /// addresses and paths stay. The command changes nothing, and also works while repld is stopped
+    /// or the config is broken.
+    ///
+    /// It reaches the other hosts over your ssh. It names each part that it could not collect, and
+    /// prints the archive's path.
+    Incident(crate::verbs::incident::IncidentArgs),
     /// Attach a volume as a block device
     ///
     /// Run it as root on the Primary. It returns when the device is usable, and succeeds if the
@@ -645,19 +639,6 @@ pub(super) struct PromoteArgs {
     pub(super) allow_address_in_use: bool,
 }
 
-/// Parses a point in time, given as an age such as `12h` or as a UTC timestamp.
-fn ago(text: &str) -> Result<SystemTime, String> {
-    if let Ok(ago) = humantime::parse_duration(text.trim()) {
-        return SystemTime::now()
-            .checked_sub(ago)
-            .ok_or_else(|| "that is too long ago; give a time such as 12h or 2days".to_owned());
-    }
-    humantime::parse_rfc3339_weak(text.trim()).map_err(|_| {
-        "give an age such as 12h, 30min or 2days, or a time in UTC such as 2026-01-31T22:00:00Z"
-            .to_owned()
-    })
-}
-
 /// Parses a rate in bytes per second.
 fn rate(text: &str) -> Result<u64, String> {
     repl_cluster::config::size::parse(text).map_err(|error| error.to_string())
@@ -687,18 +668,5 @@ fn max_hold(text: &str) -> Result<MaxHold, String> {
         ("none", _) => Ok(MaxHold::Unlimited),
         (_, Ok(seconds @ 1..=SECONDS_MAX)) => Ok(MaxHold::Seconds(seconds)),
         _ => Err("give a number of seconds from 1 on, or none".to_owned()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_time_is_an_age_or_a_date() {
-        let age = ago(" 2h ").unwrap().elapsed().unwrap();
-        assert!((7100..7800).contains(&age.as_secs()), "{age:?}");
-        assert_eq!(ago("1970-01-01 00:00:00"), Ok(SystemTime::UNIX_EPOCH));
-        ago("yesterday").unwrap_err();
     }
 }

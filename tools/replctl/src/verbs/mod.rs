@@ -3,6 +3,7 @@
 pub(crate) mod certs;
 pub mod demo;
 pub(crate) mod dump;
+pub(crate) mod incident;
 pub(crate) mod init;
 pub(crate) mod ocf;
 pub(crate) mod restart;

@@ -53,7 +53,7 @@ impl Register {
     }
 
     /// Adopts the switches that are newer in `other`, and records them in the history.
-    pub(super) fn merge(&self, other: Orders) {
+    pub(super) fn merge(&self, other: Orders, by: &str) {
         let new = self.orders().merged(other);
         let old = self.orders.replace(new);
         for (old, new, on, off) in [
@@ -68,7 +68,7 @@ impl Register {
             if old != new {
                 let command = if new.is_on { on } else { off };
                 tracing::info!("an operator has run replctl {command}");
-                self.cx.history.record_command(command.to_owned(), &Ok(()));
+                self.cx.history.record_command(by, command, &Ok(()));
                 self.storage.replace(Storage::Pending);
                 self.changed.notify_one();
                 self.cx.changes.announce();
@@ -122,7 +122,7 @@ mod tests {
         bench.run(async {
             runtime::spawn(Rc::clone(&register).run());
             for copy in [orders, Orders::default(), orders] {
-                register.merge(copy);
+                register.merge(copy, "anna");
                 assert_eq!(
                     (register.orders(), register.storage()),
                     (orders, Storage::Pending)

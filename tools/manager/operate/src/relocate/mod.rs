@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use repl_base::Failure;
+use repl_base::nodes::events::keep_command;
 use repl_base::nodes::idle::{self, IdleWait};
 use repl_base::system::programs::poll;
 use repl_base::system::signals;
@@ -77,7 +78,9 @@ pub fn run_command(config: &Config, here: &Node, args: &MoveArgs) -> Result<(), 
     let _guard = args
         .when_idle
         .then(|| calls::cancel_on_interrupt(config, here, &args.target));
-    run(config, here, args)
+    let result = run(config, here, args);
+    keep_command(here, &format!("move {}", args.target), &result);
+    result
 }
 
 /// Runs the command on the host of `here`.
@@ -159,14 +162,11 @@ pub fn give_to(
         return Ok(());
     };
     let mut planned = Move::new(to, source.status.epoch);
-    begin(
-        &nodes,
-        &answers,
-        &mut planned,
-        &Wait::new(ACCEPT_TIMEOUT_SECS),
-        idle.as_mut(),
-    )
-    .map(drop)
+    let wait = Wait::new(ACCEPT_TIMEOUT_SECS);
+    if begin(&nodes, &answers, &mut planned, &wait, idle.as_mut())? {
+        keep_command(here, &format!("move {to}"), &Ok(()));
+    }
+    Ok(())
 }
 
 /// Announces a move at the first moment without calls, and begins it at the next one.

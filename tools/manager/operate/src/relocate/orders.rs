@@ -5,6 +5,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
 use repl_base::Failure;
+use repl_base::nodes::events::keep_command;
 use repl_base::ui::help::seconds;
 use repl_cluster::admin::{AdminError, ExitCode};
 use repl_cluster::config::{Config, Node, NodeRole};
@@ -83,12 +84,21 @@ enum Progress {
 }
 
 pub fn maintenance(config: &Config, here: &Node, args: &OrderArgs<OnOff>) -> Result<(), Failure> {
-    run(
-        &Nodes { config, here },
-        Order::Maintenance(args.order),
-        args.timeout,
-    )
-    .map(|effect| eprintln!("replctl: {effect}"))
+    let order = Order::Maintenance(args.order);
+    let effect = run(&Nodes { config, here }, order, args.timeout);
+    report(here, "maintenance", &args.order, effect)
+}
+
+/// Records an order in this node's history, and prints its effect.
+fn report(
+    here: &Node,
+    verb: &str,
+    order: &impl ValueEnum,
+    effect: Result<String, Failure>,
+) -> Result<(), Failure> {
+    let word = order.to_possible_value().unwrap_or_default();
+    keep_command(here, &format!("{verb} {}", word.get_name()), &effect);
+    effect.map(|effect| eprintln!("replctl: {effect}"))
 }
 
 pub fn service(
@@ -96,12 +106,12 @@ pub fn service(
     here: &Node,
     args: &OrderArgs<ServiceOrder>,
 ) -> Result<(), Failure> {
-    match args.order {
+    let effect = match args.order {
         ServiceOrder::Stop => switch_service(config, here, StopStart::Stop, args.timeout),
         ServiceOrder::Start => switch_service(config, here, StopStart::Start, args.timeout),
         ServiceOrder::Accept => super::offer::accept(&Nodes { config, here }),
-    }
-    .map(|effect| eprintln!("replctl: {effect}"))
+    };
+    report(here, "service", &args.order, effect)
 }
 
 /// Stops or starts the service, waits for the effect, and describes it.

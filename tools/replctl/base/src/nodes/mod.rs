@@ -1,6 +1,7 @@
 //! Reaches the nodes: the config in use, the files of this node, requests, and the secret.
 
 pub mod enrolment;
+pub mod events;
 pub mod idle;
 pub mod in_use;
 pub mod on_disk;

@@ -203,11 +203,21 @@ impl<'a> Login<'a> {
 
     /// Runs a script to its end, whatever its exit code.
     pub fn attempt(&self, script: &str, input: &[u8]) -> Result<Output, Failure> {
+        self.attempt_within(script, input, CHANGE)
+    }
+
+    /// Like [`Self::attempt`], with a time limit of its own.
+    pub fn attempt_within(
+        &self,
+        script: &str,
+        input: &[u8],
+        limit: Duration,
+    ) -> Result<Output, Failure> {
         // A shell's start-up files may print something first.
         const START: &str = "-- replctl --\n";
         let mut command = self.command(&format!("echo {}; {script}", START.trim_end()));
         let mut output =
-            programs::feed(&mut command, input, CHANGE).map_err(|error| self.failed(error))?;
+            programs::feed(&mut command, input, limit).map_err(|error| self.failed(error))?;
         let start = output
             .stdout
             .windows(START.len())

@@ -5,6 +5,7 @@
 
 use std::ffi::OsString;
 use std::fmt::Write;
+use std::time::SystemTime;
 
 use clap::builder::RangedU64ValueParser;
 use clap::{Command, FromArgMatches};
@@ -84,4 +85,30 @@ pub fn show(help: &clap::Error) -> Result<(), Failure> {
     let printed = print(&fold(&help.render().to_string()));
     repl_cluster::node::version::complete_version(help);
     printed.map(drop)
+}
+
+/// Parses a point in time, given as an age such as `12h` or as a UTC timestamp.
+pub fn ago(text: &str) -> Result<SystemTime, String> {
+    if let Ok(ago) = humantime::parse_duration(text.trim()) {
+        return SystemTime::now()
+            .checked_sub(ago)
+            .ok_or_else(|| "that is too long ago; give a time such as 12h or 2days".to_owned());
+    }
+    humantime::parse_rfc3339_weak(text.trim()).map_err(|_| {
+        "give an age such as 12h, 30min or 2days, or a time in UTC such as 2026-01-31T22:00:00Z"
+            .to_owned()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_an_age_or_a_date() {
+        let age = ago(" 2h ").unwrap().elapsed().unwrap();
+        assert!((7100..7800).contains(&age.as_secs()), "{age:?}");
+        assert_eq!(ago("1970-01-01 00:00:00"), Ok(SystemTime::UNIX_EPOCH));
+        ago("yesterday").unwrap_err();
+    }
 }

@@ -607,11 +607,20 @@ pub(super) const VERBS: &[VerbHelp] = &[
     },
     VerbHelp {
         verb: "events",
-        examples: &[(
-            "Show the events of last night",
-            "replctl events --since 12h",
-        )],
-        related: &["status"],
+        examples: &[
+            (
+                "Show the events of last night",
+                "replctl events --since 12h",
+            ),
+            ("Show the last day of all hosts", "replctl events --all"),
+        ],
+        related: &["status", "incident"],
+        page: "guides/status.md",
+    },
+    VerbHelp {
+        verb: "incident",
+        examples: &[("Collect the last two days", "replctl incident")],
+        related: &["events", "check"],
         page: "guides/status.md",
     },
     VerbHelp {

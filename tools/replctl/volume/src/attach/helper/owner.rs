@@ -41,7 +41,7 @@ pub(super) fn refuse_other(config: &Config, me: &Node) -> Result<(), Failure> {
             let facts = report.facts.as_ref();
             facts.and_then(|facts| facts.used_volumes().ok())
         });
-        let phase = reply.as_ref().ok().and_then(|report| report.phase());
+        let phase = reply.as_ref().ok().and_then(|r| r.service.as_ref()?.phase);
         let (owner, volume) = match &used {
             _ if phase.is_some_and(|phase| phase != Phase::Stopped) => {
                 (Owner::RunsService, &lease.volume)
