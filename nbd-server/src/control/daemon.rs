@@ -12,6 +12,8 @@ use std::time::Duration;
 use data_path::channel::{ControlEnd, DataHandle, Stream, ToControl};
 use data_path::reactor::exec::FatalSignals;
 use nix::sys::signal::{SigSet, Signal};
+use repl_cluster::admin::Status;
+use repl_cluster::admin::facts::topics::PACEMAKER_VIEW;
 use repl_cluster::admin::protocol::Request;
 use repl_cluster::config::Config;
 use repl_cluster::host::alarms;
@@ -29,7 +31,7 @@ use super::backups::Backups;
 use super::clients::Clients;
 use super::cluster::Cluster;
 use super::commands::Commands;
-use super::common::{Context, Probes, Trust, shared_report};
+use super::common::{Caller, Context, Probes, Trust, shared_report};
 use super::fencing::Fencing;
 use super::holds::Holds;
 use super::metrics::Metrics;
@@ -43,7 +45,7 @@ use super::selffence::{Order, SelfFence, Watchdog};
 use super::sockets::{Door, Sockets};
 use super::space::Space;
 use super::status::StatusBuilder;
-use super::{checks, events, notify, runtime, store_changes};
+use super::{checks, events, notify, pacemaker_outages, runtime, store_changes};
 use crate::control::manager::outages::Outages;
 use crate::control::manager::service::Service;
 use repl_cluster::node::listen::Listeners;
@@ -215,7 +217,10 @@ impl Daemon {
                 timeout_ms,
                 force: false,
             };
-            daemon.answer(promote).await.map(drop)
+            daemon
+                .answer(&Caller::Named("repld, after its restart"), promote)
+                .await
+                .map(drop)
         });
     }
 
@@ -250,9 +255,10 @@ impl Daemon {
             Ok((_, node)) if !node.runs_repl_witness() => Origin::OwnWitness,
             _ => Origin::Network,
         };
+        let caller = Caller::Node(reader.from.to_string());
         if let Err(error) = self
             .admin
-            .serve(&*self, &reader.socket, reader.ticket, origin)
+            .serve(&*self, &reader.socket, reader.ticket, origin, &caller)
             .await
         {
             tracing::debug!("a status connection from another node ended: {error}");
@@ -294,6 +300,12 @@ impl Daemon {
             report,
             move || cluster.latest(),
             async move || outages.take_unsent().await,
+        ));
+        let (observers, outages) = (Rc::clone(&self.observers), Rc::clone(&self.outages));
+        runtime::spawn(pacemaker_outages::run(
+            Rc::clone(&self.cx),
+            move || observers.facts(None).get(&PACEMAKER_VIEW).ok(),
+            move |outage| outages.note(&[outage]),
         ));
         runtime::spawn(Rc::clone(&self.fencing).run(link));
         let clients = Rc::clone(&self.clients);
