@@ -158,7 +158,7 @@ impl Status {
     }
 
     /// The state of the service on the node's host. `None` if no `auto-failover` reports there.
-    pub(crate) fn phase(&self) -> Option<Phase> {
+    pub fn phase(&self) -> Option<Phase> {
         self.service.as_ref()?.phase
     }
 
