@@ -219,8 +219,8 @@ fn read_history(node: &Node, last: Option<Timeline>) -> Timeline {
             let since = SystemTime::now()
                 .checked_sub(HISTORY)
                 .unwrap_or(SystemTime::UNIX_EPOCH);
-            let events = history::read_since(node, since);
-            let told = events.map(|events| timeline::timeline(&events));
+            let events = history::read_since(node, SystemTime::UNIX_EPOCH);
+            let told = events.map(|events| timeline::timeline(&events, &timestamp(since)));
             (
                 stamp,
                 told.map_err(|error| format!("{}: {error}", node.events_file().display())),

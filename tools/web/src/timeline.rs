@@ -19,6 +19,8 @@ const BRIEF: Duration = Duration::from_secs(2);
 /// The maximum number of lines in a timeline.
 pub(super) const LINES_MAX: usize = 200;
 const TEXT_CHARS_MAX: usize = 400;
+/// The tracked subject whose bad state is an outage.
+const PRIMARY: &str = "primary";
 
 /// The state accumulated from the events processed so far.
 #[derive(Default)]
@@ -27,6 +29,13 @@ struct Past {
     /// Whether the resource has never been promoted. A new resource without a Primary is not an
     /// outage.
     is_new: bool,
+    /// The latest Primary that this node has seen.
+    last_primary: Option<String>,
+    /// Whether this node reaches no Primary now.
+    lacks_primary: bool,
+    /// Whether the latest Primary has stopped answering, without a demotion.
+    has_lost_primary: bool,
+    lacks_quorum: bool,
     /// The latest state of each tracked subject, such as the health or a volume. A subject that has
     /// always been healthy produces no line.
     troubles: BTreeMap<String, Trouble>,
@@ -40,15 +49,19 @@ struct Trouble {
     /// the line is removed and `before` counts as the previous state.
     line: Option<usize>,
     before: Weight,
+    /// Whether the line stays even if the state was brief.
+    is_notable: bool,
 }
 
-/// Builds the timeline for `events`, newest line first.
-pub(super) fn timeline(events: &[Event]) -> Vec<Line> {
+/// Builds the timeline from the timestamp `since` on, newest line first. A line depends on the state
+/// before it, so `events` must include the older ones.
+pub(super) fn timeline(events: &[Event], since: &str) -> Vec<Line> {
     let short = |line: Line| Line {
         text: shortened(&line.text, TEXT_CHARS_MAX),
         ..line
     };
-    lines(events).rev().take(LINES_MAX).map(short).collect()
+    let recent = lines(events).rev().filter(|line| *line.time >= *since);
+    recent.take(LINES_MAX).map(short).collect()
 }
 
 /// Returns the time and the text of every line for `events`, oldest first, for a terminal.
@@ -58,8 +71,11 @@ pub fn sentences(events: &[Event]) -> impl Iterator<Item = (String, String)> {
 
 fn lines(events: &[Event]) -> impl DoubleEndedIterator<Item = Line> + use<> {
     let (mut past, mut lines) = (Past::default(), Vec::new());
-    for event in events {
-        past.tell(event, &mut lines);
+    // The events of one change of the status have the same time.
+    for together in events.chunk_by(|one, other| one.time == other.time) {
+        for event in together {
+            past.tell(event, together, &mut lines);
+        }
     }
     lines.into_iter().flatten()
 }
@@ -72,7 +88,7 @@ fn outage_weight(event: &Event) -> Weight {
 }
 
 impl Past {
-    fn tell(&mut self, event: &Event, lines: &mut Vec<Option<Line>>) {
+    fn tell(&mut self, event: &Event, together: &[Event], lines: &mut Vec<Option<Line>>) {
         let text = |key: &str| event.changes.get(key).and_then(Value::as_str);
         let number = |key: &str| event.changes.get(key).and_then(Value::as_u64);
         let mut say = |weight, words: String| {
@@ -80,6 +96,7 @@ impl Past {
         };
         match event.what {
             EventObject::Resource => {
+                let was_primary = self.is_primary;
                 if event.kind == EventKind::Exists {
                     self.is_primary = false;
                     say(Weight::Note, "repld started".to_owned());
@@ -141,8 +158,16 @@ impl Past {
                 if let Some(epoch) = number("epoch") {
                     self.is_new = epoch == 0;
                 }
+                if let Some(has_quorum) = event.changes.get("quorum").and_then(Value::as_bool) {
+                    self.lacks_quorum = !has_quorum;
+                }
                 if self.is_new {
                     return;
+                }
+                match event.changes.get("primary").map(Value::as_str) {
+                    Some(Some(name)) => self.primary_found(event, name, lines),
+                    Some(None) => self.primary_lost(event, together, was_primary, lines),
+                    None => {}
                 }
                 if let Some(health) = text("health") {
                     let reason = text("health_reason").filter(|reason| !reason.is_empty());
@@ -152,15 +177,11 @@ impl Past {
                         Some(Health::Degraded) => Weight::Warn,
                         _ => Weight::Bad,
                     };
-                    self.trouble(event, "health", weight, format!("{health}{reason}"), lines);
-                }
-                if let Some(primary) = event.changes.get("primary") {
-                    let (weight, words) = match primary.as_str() {
-                        // No line is needed, because the new Primary reports its own promotion.
-                        Some(_) => (Weight::Good, String::new()),
-                        None => (Weight::Bad, "no node is Primary".to_owned()),
+                    let words = match weight == Weight::Good && self.lacks_primary {
+                        true => "has recovered, but reaches no Primary".to_owned(),
+                        false => format!("{health}{reason}"),
                     };
-                    self.trouble(event, "primary", weight, words, lines);
+                    self.trouble(event, "health", weight, words, lines);
                 }
                 if let Some(held) = text("suspended") {
                     let (weight, words) = match Suspended::from_word(held) {
@@ -200,6 +221,56 @@ impl Past {
         }
     }
 
+    /// Begins an outage, and names the Primary that has ended.
+    fn primary_lost(
+        &mut self,
+        event: &Event,
+        together: &[Event],
+        was_primary: bool,
+        lines: &mut Vec<Option<Line>>,
+    ) {
+        let is_demoted = |name: &str| {
+            let role = Value::from(Role::Secondary.as_str());
+            let mut peers = together.iter().filter(|e| e.what == EventObject::Peer);
+            was_primary || peers.any(|e| e.name == name && e.changes.get("role") == Some(&role))
+        };
+        // After a restart, the node does not know what has happened meanwhile.
+        let former = self.last_primary.as_deref();
+        let former = former.filter(|_| event.kind == EventKind::Change);
+        let words = match former {
+            Some(name) if !is_demoted(name) => {
+                format!("lost the Primary: {name} stopped answering")
+            }
+            Some(name) if !self.lacks_quorum => format!("no node is Primary: {name} was demoted"),
+            _ => "reaches no Primary".to_owned(),
+        };
+        self.has_lost_primary = former.is_some_and(|name| !is_demoted(name));
+        self.lacks_primary = true;
+        self.trouble(event, PRIMARY, Weight::Bad, words, lines);
+    }
+
+    /// Ends the outage, if there is one.
+    fn primary_found(&mut self, event: &Event, name: &str, lines: &mut Vec<Option<Line>>) {
+        let is_same = self.last_primary.replace(name.to_owned()).as_deref() == Some(name);
+        let is_failover = std::mem::take(&mut self.has_lost_primary) && !is_same;
+        if is_failover && let Some(outage) = self.troubles.get_mut(PRIMARY) {
+            outage.is_notable = true;
+        }
+        let words = match (self.is_primary, is_same) {
+            // The promotion has its own line.
+            (true, _) => String::new(),
+            (false, true) => format!("{name} serves again"),
+            (false, false) => format!("{name} serves now"),
+        };
+        self.lacks_primary = false;
+        self.trouble(event, PRIMARY, Weight::Good, words, lines);
+        // A recovery just before this moment was complete after all.
+        if (self.troubles.get("health")).is_some_and(|health| health.weight == Weight::Good) {
+            let ok = Health::Ok.as_str().to_owned();
+            self.trouble(event, "health", Weight::Good, ok, lines);
+        }
+    }
+
     /// Records a new state of `thing`, and adds a line unless it was healthy and still is. Removes
     /// the previous state's line if that state lasted less than `BRIEF`.
     fn trouble(
@@ -216,15 +287,19 @@ impl Past {
             since: None,
             line: None,
             before: Weight::Good,
+            is_notable: false,
         });
         let lasted = now
             .zip(last.since)
             .and_then(|(now, since)| now.duration_since(since).ok());
-        if let Some(line) = last.line.and_then(|index| lines[index].as_mut()) {
+        // A state from before a restart has ended at an unknown time.
+        if event.kind != EventKind::Exists
+            && let Some(line) = last.line.and_then(|index| lines[index].as_mut())
+        {
             line.lasted_ms = lasted.and_then(|time| time.as_millis().try_into().ok());
         }
         let before = match (lasted, last.line) {
-            (Some(lasted), Some(line)) if lasted < BRIEF => {
+            (Some(lasted), Some(line)) if lasted < BRIEF && !last.is_notable => {
                 lines[line] = None;
                 last.before
             }
@@ -234,7 +309,12 @@ impl Past {
         // does not.
         let is_news = (weight != before || weight != Weight::Good) && !words.is_empty();
         let line = is_news.then(|| {
-            lines.push(Some(Line::new(event.time.clone(), weight, words)));
+            // Green would tell the reader that the outage is over.
+            let shown = match weight {
+                Weight::Good if self.lacks_primary => Weight::Note,
+                _ => weight,
+            };
+            lines.push(Some(Line::new(event.time.clone(), shown, words)));
             lines.len() - 1
         });
         let trouble = Trouble {
@@ -242,254 +322,11 @@ impl Past {
             since: now,
             line,
             before,
+            is_notable: false,
         };
         self.troubles.insert(thing.to_owned(), trouble);
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn event(second: u32, what: EventObject, name: &str, changes: &[(&str, &str)]) -> Event {
-        Event {
-            time: format!("2026-01-31T02:00:{second:02}.000Z"),
-            kind: EventKind::Change,
-            what,
-            name: name.into(),
-            changes: changes
-                .iter()
-                .map(|(k, v)| ((*k).to_owned(), (*v).into()))
-                .collect(),
-        }
-    }
-
-    fn told(events: &[Event]) -> Vec<(Weight, String)> {
-        let lines = timeline(events).into_iter().rev();
-        lines.map(|line| (line.weight, line.text)).collect()
-    }
-
-    #[test]
-    fn a_night_with_a_failover_is_a_few_lines() {
-        use EventObject::{Peer, Resource, Volume};
-        let reason = "pbx-a can not be reached";
-        let started = Event {
-            kind: EventKind::Exists,
-            ..event(
-                0,
-                Resource,
-                "pbx",
-                &[("role", "Secondary"), ("health", "down")],
-            )
-        };
-        let events = [
-            started,
-            event(1, Resource, "pbx", &[("health", "ok")]),
-            event(1, Peer, "pbx-a", &[("replication", "Established")]),
-            event(
-                10,
-                Resource,
-                "pbx",
-                &[("health", "down"), ("health_reason", "no Primary")],
-            ),
-            event(
-                11,
-                Resource,
-                "pbx",
-                &[
-                    ("role", "Primary"),
-                    ("health", "degraded"),
-                    ("health_reason", reason),
-                ],
-            ),
-            event(20, Peer, "pbx-a", &[("replication", "SyncSource")]),
-            event(30, Peer, "pbx-a", &[("replication", "Established")]),
-            event(
-                30,
-                Resource,
-                "pbx",
-                &[("health", "ok"), ("health_reason", "")],
-            ),
-            event(40, Volume, "db", &[("disk_state", "Failed")]),
-            event(
-                50,
-                Resource,
-                "pbx",
-                &[
-                    ("by", "anna"),
-                    ("command", "restart asterisk"),
-                    ("outcome", "done"),
-                ],
-            ),
-            event(
-                51,
-                Resource,
-                "pbx",
-                &[("command", "demote"), ("outcome", "in use")],
-            ),
-            event(52, Resource, "pbx", &[("role", "Secondary")]),
-        ];
-        let expected = [
-            (Weight::Note, "repld started"),
-            (Weight::Move, "is Primary now"),
-            (Weight::Warn, "degraded: pbx-a can not be reached"),
-            (Weight::Note, "the resync of pbx-a has started"),
-            (Weight::Good, "the resync of pbx-a is complete"),
-            (Weight::Good, "ok"),
-            (Weight::Bad, "volume db is Failed"),
-            (Weight::Note, "anna: restart asterisk: done"),
-            (Weight::Note, "command demote: in use"),
-            (Weight::Note, "is Secondary now and has stopped serving"),
-        ];
-        assert_eq!(
-            told(&events),
-            expected.map(|(weight, text)| (weight, text.to_owned()))
-        );
-    }
-
-    #[test]
-    fn an_outage_is_told_and_a_new_resource_has_none() {
-        let primary = |second, primary: Option<&str>, epoch: u64| {
-            let changes = [("primary", primary.into()), ("epoch", epoch.into())];
-            Event {
-                changes: changes.map(|(k, v)| (k.to_owned(), v)).into(),
-                ..event(second, EventObject::Resource, "pbx", &[])
-            }
-        };
-        let events = [
-            primary(1, None, 0),
-            primary(10, Some("a"), 1),
-            primary(20, None, 1),
-            primary(21, Some("b"), 2),
-            primary(30, None, 2),
-            primary(40, Some("a"), 3),
-        ];
-        let lines = timeline(&events);
-        let told: Vec<_> = lines.iter().map(|l| (&l.time[17..19], &*l.text)).collect();
-        assert_eq!(told, [("30", "no node is Primary")]);
-    }
-
-    fn texts(events: &[Event]) -> Vec<String> {
-        sentences(events).map(|(_, text)| text).collect()
-    }
-
-    fn change(second: u32, key: &str, value: &str) -> Event {
-        event(second, EventObject::Resource, "pbx", &[(key, value)])
-    }
-
-    #[test]
-    fn a_state_is_told_once_it_has_lasted_two_seconds() {
-        let pause = |end| {
-            texts(&[
-                change(0, "suspended", "quorum"),
-                change(end, "suspended", "no"),
-            ])
-        };
-        assert!(pause(1).is_empty());
-        assert_eq!(pause(2), ["I/O is suspended (quorum)", "I/O resumed"]);
-    }
-
-    #[test]
-    fn outages_and_ended_states_have_their_length() {
-        let outage = |second, text| {
-            let mut event = change(second, "outage", text);
-            event.changes.insert("outage_ms".into(), 900.into());
-            event
-        };
-        let lines = timeline(&[
-            change(0, "health", "degraded"),
-            change(3, "health", "down"),
-            outage(4, "moved: a planned move"),
-            outage(9, "moved: pbx-a stopped answering"),
-        ]);
-        assert_eq!(
-            Vec::from_iter(lines.iter().map(|l| (l.weight, l.outage_ms, l.lasted_ms))),
-            [
-                (Weight::Warn, Some(900), None),
-                (Weight::Move, Some(900), None),
-                (Weight::Bad, None, None),
-                (Weight::Warn, None, Some(3000))
-            ]
-        );
-    }
-
-    #[test]
-    fn the_text_of_an_outage_counts_only_in_an_event_without_its_kind() {
-        for (text, is_planned, weight) in [
-            ("cut", true, Weight::Move),
-            ("x: a planned move", false, Weight::Warn),
-        ] {
-            let mut event = change(0, "outage", text);
-            event
-                .changes
-                .insert("outage_planned".into(), is_planned.into());
-            assert_eq!(outage_weight(&event), weight);
-        }
-    }
-
-    #[test]
-    fn a_repeated_problem_is_told_again_and_repeated_health_is_not() {
-        let events = [(0, "degraded"), (10, "degraded"), (20, "ok"), (30, "ok")];
-        assert_eq!(
-            texts(&events.map(|(second, health)| change(second, "health", health))),
-            ["degraded", "degraded", "ok"]
-        );
-    }
-
-    #[test]
-    fn a_restart_ends_the_primary_role_without_a_demotion() {
-        let primary = change(0, "role", "Primary");
-        let restarted = Event {
-            kind: EventKind::Exists,
-            ..change(9, "role", "Secondary")
-        };
-        assert_eq!(
-            texts(&[primary.clone(), primary, restarted]),
-            ["is Primary now", "repld started"]
-        );
-    }
-
-    #[test]
-    fn each_volume_and_each_resync_has_a_state_of_its_own() {
-        let volume = |name, state| event(0, EventObject::Volume, name, &[("disk_state", state)]);
-        let peer = |name, state| event(0, EventObject::Peer, name, &[("replication", state)]);
-        let events = [
-            volume("db", "Diskless"),
-            volume("rec", "UpToDate"),
-            volume("rec", "Outdated"),
-            peer("b", "SyncSource"),
-            peer("c", "Established"),
-        ];
-        assert_eq!(
-            texts(&events),
-            ["volume db is Diskless", "the resync of b has started"]
-        );
-    }
-
-    #[test]
-    fn blocks_are_reported_from_the_first_one() {
-        let counted = |key: &str, count: u64| Event {
-            changes: [(key.to_owned(), count.into())].into(),
-            ..change(0, "", "")
-        };
-        let lines = told(&[
-            counted("bad_blocks", 0),
-            counted("bad_blocks", 1),
-            counted("lost_blocks", 1),
-        ]);
-        assert_eq!(
-            Vec::from_iter(lines.iter().map(|line| line.0)),
-            [Weight::Warn, Weight::Bad]
-        );
-    }
-
-    #[test]
-    fn the_page_gets_the_newest_lines_and_a_terminal_gets_all_without_control_characters() {
-        let events =
-            Vec::from_iter((0..=LINES_MAX).map(|n| change(0, "command", &format!("\n{n}"))));
-        let (page, terminal) = (timeline(&events), texts(&events));
-        assert_eq!((page.len(), terminal.len()), (LINES_MAX, LINES_MAX + 1));
-        assert_eq!(page[LINES_MAX - 1].text, "command \n1: done");
-        assert_eq!(terminal[0], "command  0: done");
-    }
-}
+mod tests;

@@ -5,8 +5,10 @@ use std::time::{Duration, SystemTime};
 
 use maud::{Markup, html};
 use repl_base::ui::output::counted;
+use repl_base::ui::status::number;
 use repl_cluster::admin::timestamp;
 
+use super::text::sentence;
 use super::{name, time};
 use crate::board::{Board, NodeInfo};
 use crate::facts::{Line, Weight};
@@ -26,6 +28,8 @@ struct Told<'a> {
     line: &'a Line,
     at: Option<SystemTime>,
     nodes: Vec<&'a str>,
+    /// How long the state lasted, if any of the nodes has seen its end.
+    lasted_ms: Option<u64>,
     /// The entries during the outage that this entry reports.
     steps: Vec<Self>,
 }
@@ -37,7 +41,7 @@ impl Told<'_> {
             let length = Duration::from_millis(self.line.outage_ms?);
             let (from, to) = (self.at?.checked_sub(length + MARGIN)?, self.at? + MARGIN);
             let lasted = match other.line.weight {
-                Weight::Warn | Weight::Bad => Duration::from_millis(other.line.lasted_ms?),
+                Weight::Warn | Weight::Bad => Duration::from_millis(other.lasted_ms?),
                 Weight::Note | Weight::Good | Weight::Move => Duration::ZERO,
             };
             Some(from <= other.at? && other.at?.checked_add(lasted)? <= to)
@@ -88,6 +92,7 @@ fn told<'a>(board: &'a Board, infos: &'a [NodeInfo]) -> Vec<Told<'a>> {
         let same = near.find(|other| other.line.text == line.text && !other.nodes.contains(&node));
         if let Some(same) = same {
             same.nodes.push(node);
+            same.lasted_ms = same.lasted_ms.or(line.lasted_ms);
             continue;
         }
         if all.len() == LINES_MAX {
@@ -97,6 +102,7 @@ fn told<'a>(board: &'a Board, infos: &'a [NodeInfo]) -> Vec<Told<'a>> {
             line,
             at,
             nodes: vec![node],
+            lasted_ms: line.lasted_ms,
             steps: Vec::new(),
         });
     }
@@ -151,7 +157,10 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
     html! {
         h2 { "History" }
         @if told.is_empty() { p.quiet { "No events in the last seven days." } }
-        ol.lines { @for told in shown { (row(told)) } }
+        ol.lines {
+            @if !told.is_empty() { li.head { span {} span { "Time" } span { "Reported by" } span { "Event" } } }
+            @for told in shown { (row(told)) }
+        }
         @if !older.is_empty() {
             details #older {
                 summary.quiet { "Older events" }
@@ -159,6 +168,15 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
             }
         }
         @for (node, why) in silent { p.quiet { "No history from " (name(node)) ": " (name(why)) } }
+    }
+}
+
+/// Formats how long a state lasted.
+fn length(ms: u64) -> String {
+    match ms / 1000 {
+        ..120 => format!("{} s", number(ms as f64 / 1000.0)),
+        seconds @ 120..7200 => format!("{} min", seconds / 60),
+        seconds => format!("{} h", seconds / 3600),
     }
 }
 
@@ -170,6 +188,7 @@ fn row(told: &Told<'_>) -> Markup {
         Weight::Warn => "warn",
         Weight::Bad => "bad",
     };
+    let is_problem = told.line.weight >= Weight::Warn;
     html! {
         li class=(class) {
             span class={ "dot " (class) } {}
@@ -181,7 +200,10 @@ fn row(told: &Told<'_>) -> Markup {
                 }
             }
             @if told.steps.is_empty() {
-                span.text { (name(&told.line.text)) }
+                span.text {
+                    (sentence(&told.line.text))
+                    @if let Some(ms) = told.lasted_ms.filter(|_| is_problem) { " " span.quiet.word { "lasted " (length(ms)) } }
+                }
             } @else {
                 details.text id={ "outage-" (told.line.time) } {
                     summary { (name(&told.line.text)) " " span.quiet.word { (counted(told.steps.len() as u64, "step")) } }
