@@ -71,10 +71,9 @@ browser see "#service" "Last drill: passed"
 browser see "#disk" "Last good backup"
 browser see "#undo" "before the new dial plan"
 browser see "#phones h2" "Phones 1 registered"
-# The charts' figures are those of the current minute, which begins without a write.
 takes_calls last
 browser see "#calls" "1 call"
-browser holds "!document.querySelector('#charts').innerText.includes('–')"
+browser see "#charts" "Fullest volume"
 shoot healthy
 pngquant --force --strip --nofs --speed 1 --output "${1:-$shots/web.png}" 128 "$shots/healthy.png" || die "pngquant"
 say "the picture is ${1:-$shots/web.png}"

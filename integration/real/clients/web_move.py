@@ -114,7 +114,7 @@ def run(page: Page, nodes: Path) -> None:
     page.see("#service-state", "Runs on pbx-a")
     page.see("#node-pbx-b", "version ")
     page.see("#disk .usage", "used (1%)")
-    page.see("#charts", "peak 1%")
+    page.see("#charts", "1% now")
     page.shot("desktop-healthy")
     files = nodes / "pbx-a/files"
     with (files / "recording").open("wb") as file:

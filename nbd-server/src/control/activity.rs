@@ -9,9 +9,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use data_path::channel::meters::{DiskFile, DiskKind, Histogram, RequestKind, Work};
-use repl_cluster::admin::Status;
 use repl_cluster::admin::activity::{Acknowledgements, Counters, Minute, Requests, Tally};
 use repl_cluster::admin::file_system::FileSystem;
+use repl_cluster::admin::{Role, Status};
 use repl_cluster::config::NodeRole;
 use repl_cluster::host::ticks::tick;
 use repl_cluster::host::{clock, send_queues};
@@ -113,7 +113,10 @@ impl Activity {
                 .iter()
                 .flatten()
                 .map(FileSystem::percent);
-            self.hour.borrow_mut().add(&interval, used.max());
+            let is_primary = report.role == Role::Primary;
+            self.hour
+                .borrow_mut()
+                .add(&interval, is_primary, used.max());
             let suspects = slowness.suspects(&interval, &report);
             let congested = self.congested(suspects, &link).await;
             let findings = slowness.judge(&self.cx.config(), &interval, &report, &congested);

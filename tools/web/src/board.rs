@@ -24,8 +24,10 @@ pub(super) struct NodeInfo {
     pub(super) disk: Option<Result<Arc<Status>, Silence>>,
     /// The report from the node's web server, or the reason why the request failed.
     pub(super) host: Option<Result<Arc<Facts>, String>>,
-    /// The node's I/O by minute, the current minute first. Empty if it is not known.
-    pub(super) last_hour: Arc<[Minute]>,
+    /// The node's I/O by minute, each with its age in minutes. A restart can repeat an age.
+    pub(super) last_hour: Arc<[(usize, Minute)]>,
+    /// The node's I/O in the last seconds. `None` unless it is Primary.
+    pub(super) now: Option<Minute>,
     /// The node's undo points. `None` also while its status shows no undo file.
     pub(super) points: Option<Offer>,
 }

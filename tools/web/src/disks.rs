@@ -4,82 +4,71 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use repl_base::nodes::queries::NodeLink;
-use repl_cluster::admin::activity::Minute;
 use repl_cluster::admin::client::Client;
 use repl_cluster::admin::feed::Look;
 use repl_cluster::admin::protocol::{Request, Response};
-use repl_cluster::admin::{Silence, Status};
+use repl_cluster::admin::{Role, Silence, Status};
 use repl_cluster::config::Config;
 
 use super::board::Board;
+use super::load::Load;
 
 /// The pause between status requests to a node.
 const EVERY: Duration = Duration::from_millis(500);
 /// The timeout of a request, after which the node is shown as not answering.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// The pause between requests for the last hour, which is much larger than a status.
-const HOUR_EVERY: Duration = Duration::from_secs(5);
-
-/// A connection to a node, with the last hour that it has reported.
-#[derive(Default)]
-struct Connection {
-    link: NodeLink,
-    last_hour: Arc<[Minute]>,
-    hour_read_at: Option<Instant>,
-}
 
 /// Polls one node's status while a browser shows the page. Never returns.
 pub(super) async fn follow(board: Arc<Board>, node: usize) {
-    let mut connection = None;
+    let (mut link, mut load) = (NodeLink::default(), Load::default());
     loop {
         board.is_wanted().await;
-        let (asked, client) = (Arc::clone(&board), connection.take());
-        let answer =
-            tokio::task::spawn_blocking(move || ask(&asked.config, asked.me, node, client));
-        let disk = match answer.await {
-            Ok(Ok((client, report))) => {
-                connection = Some(client);
-                Ok(Arc::new(report))
-            }
-            Ok(Err(error)) => Err(error),
-            Err(error) => Err(error.to_string().into()),
-        };
+        let asked = Arc::clone(&board);
+        let work = tokio::task::spawn_blocking(move || {
+            let connect = || connect(&asked.config, asked.me, node);
+            (ask(&mut link, connect, &mut load), link, load)
+        });
+        let failed = |why: String| (Err(why.into()), NodeLink::default(), Load::default());
+        let disk;
+        (disk, link, load) = work.await.unwrap_or_else(|error| failed(error.to_string()));
         board.note(node, |info| {
-            info.disk = Some(disk);
-            let minutes = connection.as_ref().map(|c| Arc::clone(&c.last_hour));
-            info.last_hour = minutes.unwrap_or_default();
+            info.now = load.now().filter(|_| disk.is_ok());
+            info.last_hour = load.last_hour(Instant::now()).collect();
+            info.disk = Some(disk.map(Arc::new));
         });
         tokio::time::sleep(EVERY).await;
     }
 }
 
-/// Requests the status on the existing connection, or on a new connection if that fails.
+/// Requests the status, and adds the node's measurements to `load`.
 fn ask(
-    config: &Config,
-    me: usize,
-    node: usize,
-    connection: Option<Connection>,
-) -> Result<(Connection, Status), Silence> {
-    let mut connection = connection.unwrap_or_default();
-    let is_due = connection
-        .hour_read_at
-        .is_none_or(|at| at.elapsed() >= HOUR_EVERY);
-    let last_hour = |client: &mut Client, report: &Status| {
-        // A node closes the connection after a request that it does not know.
-        if !is_due || report.file_systems.is_none() {
-            return Ok(None);
-        }
-        client.submit(&Request::LastHour)?;
-        Ok(Some(client.receive(Some(PATIENCE))?))
+    link: &mut NodeLink,
+    connect: impl Fn() -> Result<Client, Silence>,
+    load: &mut Load,
+) -> Result<Status, Silence> {
+    let is_hour_due = load.is_hour_due(Instant::now());
+    let measurements = |client: &mut Client, report: &Status| {
+        let mut ask_if = |is_wanted: bool, request| -> Result<_, Silence> {
+            // A node closes the connection after a request that it does not know.
+            if !is_wanted || report.file_systems.is_none() {
+                return Ok(None);
+            }
+            client.submit(&request)?;
+            Ok(Some(client.receive(Some(PATIENCE))?))
+        };
+        let counters = ask_if(report.role == Role::Primary, Request::Counters)?;
+        Ok((counters, ask_if(is_hour_due, Request::LastHour)?))
     };
-    let connect = || connect(config, me, node);
-    let (report, answer) = connection
-        .link
-        .ask(connect, Some(Look::Latest), last_hour)?;
-    if let Some(Response::LastHour(minutes)) = answer {
-        (connection.last_hour, connection.hour_read_at) = (minutes.into(), Some(Instant::now()));
+    let (report, (counters, hour)) = link.ask(connect, Some(Look::Latest), measurements)?;
+    let counters = match counters {
+        Some(Response::Counters(counters)) => Some(counters),
+        _ => None,
+    };
+    load.add_sample(report.started_ms, counters);
+    if let Some(Response::LastHour(minutes)) = hour {
+        load.add_hour(report.started_ms, minutes, Instant::now());
     }
-    Ok((connection, report))
+    Ok(report)
 }
 
 /// Connects to the local `repld` through its admin socket, or to a remote `repld` at its

@@ -2,7 +2,8 @@
 //! users start and stop those services.
 //!
 //! The web server runs on every node, and each instance shows the whole cluster. It is a separate
-//! process from `repld`, so a fault in it does not affect the disk. Logins are its only state.
+//! process from `repld`, so a fault in it does not affect the disk. It keeps only logins and the
+//! charts' minutes, in memory.
 //!
 //! - **Disk status:** [`disks`] and [`points`] poll the `repld` of every node.
 //! - **Host reports:** each web server collects the services, phones and history of its own host
@@ -27,6 +28,7 @@ mod facts;
 mod forms;
 mod host;
 mod hosts;
+mod load;
 mod login;
 mod orders;
 mod password;

@@ -170,7 +170,7 @@ impl Counters {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Minute {
-    /// The measured time. It is shorter for the current minute, and 0 if `repld` was frozen.
+    /// The time for which the node was Primary. Version 0.7.0 counts the time in any role.
     pub time_ms: u64,
     /// The requests to all volumes.
     pub requests: Requests,
