@@ -85,6 +85,7 @@ class Browser:
     def login(self, name: str, password: str) -> None:
         """Fills in the form and submits it with the Enter key."""
         self.see("form", "Password")
+        self.driver.find_element(By.NAME, "name").clear()
         self.type("[name=name]", name)
         self.type("[name=password]", password + "\n")
 

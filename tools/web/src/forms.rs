@@ -66,6 +66,7 @@ pub(super) fn login_form(
     app: &App,
     client: &Client,
     status: StatusCode,
+    user: &str,
     note: Option<&str>,
 ) -> Response {
     // Reusing the token keeps the forms in other tabs valid.
@@ -82,7 +83,11 @@ pub(super) fn login_form(
         header::SET_COOKIE,
         client.set_cookie(&app.login_cookie, &token),
     )];
-    (cookie, html(status, view::login(&app.board, &token, note))).into_response()
+    (
+        cookie,
+        html(status, view::login(&app.board, &token, user, note)),
+    )
+        .into_response()
 }
 
 pub(super) fn no_random(error: &getrandom::Error) -> Response {
@@ -93,7 +98,7 @@ pub(super) fn no_random(error: &getrandom::Error) -> Response {
 pub(super) async fn login_page(app: Shared, client: Client) -> Response {
     match app.session(&client, Cause::Refresh) {
         Some(session) if session.may_act() => to_page(),
-        _ => login_form(&app, &client, StatusCode::OK, None),
+        _ => login_form(&app, &client, StatusCode::OK, "", None),
     }
 }
 
@@ -102,7 +107,8 @@ pub(super) async fn log_in(app: Shared, client: Client, body: Body) -> Response 
         Ok(form) => form,
         Err((status, text)) => return message(status, text),
     };
-    let refuse = |text: &str| login_form(&app, &client, StatusCode::FORBIDDEN, Some(text));
+    let (name, password) = (form.field("name"), form.field("password").to_owned());
+    let refuse = |text: &str| login_form(&app, &client, StatusCode::FORBIDDEN, name, Some(text));
     // Where a proxy has replaced `Host`, the token proves the origin: another site can neither
     // read the cookie nor make the browser send it.
     let is_token = |cookie: &str| !cookie.is_empty() && is_equal(cookie, form.field("login"));
@@ -114,7 +120,6 @@ pub(super) async fn log_in(app: Shared, client: Client, body: Body) -> Response 
             "The login form has expired, or cookies are blocked. Allow cookies and log in again.",
         );
     }
-    let (name, password) = (form.field("name"), form.field("password").to_owned());
     let name = match app.logins.check(name, password, client.address).await {
         Ok(name) => name,
         Err(refused) => return refuse(&refused.to_string()),

@@ -3,6 +3,7 @@
 use std::io::{BufRead, Read};
 
 use repl_base::Failure;
+use repl_base::ui::hidden::Hidden;
 use repl_base::ui::output::print;
 
 use super::login::{PASSWORD_BYTES_MAX, hash};
@@ -16,8 +17,7 @@ pub fn hash_password(name: &str) -> Result<(), Failure> {
              a letter or digit"
         ));
     }
-    let password = read(name)
-        .map_err(|error| failed!("cannot read the password from standard input: {error}"))?;
+    let password = read(name)?;
     // The password may come from a file that an editor saved with a BOM and CRLF.
     let password = password.trim_start_matches('\u{feff}');
     let password = password.trim_end_matches(['\r', '\n']);
@@ -31,10 +31,22 @@ pub fn hash_password(name: &str) -> Result<(), Failure> {
     print(&format!("\"{name}\" = \"{hash}\"\n")).map(drop)
 }
 
-/// Reads one line from standard input. On a terminal, prompts for it and turns echo off.
-fn read(name: &str) -> std::io::Result<String> {
-    let _hidden = repl_base::ui::hidden::Hidden::ask(&format!("Password for {name}: "))?;
-    let mut line = String::new();
-    let mut input = std::io::stdin().lock().take(PASSWORD_BYTES_MAX as u64 + 3);
-    input.read_line(&mut line).map(|_| line)
+/// Reads one line from standard input. On a terminal, asks for it twice and turns echo off.
+fn read(name: &str) -> Result<String, Failure> {
+    let failed =
+        |error: std::io::Error| failed!("cannot read the password from standard input: {error}");
+    let line = || {
+        let mut line = String::new();
+        let mut input = std::io::stdin().lock().take(PASSWORD_BYTES_MAX as u64 + 3);
+        input.read_line(&mut line).map(|_| line).map_err(failed)
+    };
+    let hidden = Hidden::ask(&format!("Password for {name}: ")).map_err(failed)?;
+    let password = line()?;
+    if hidden.is_some() {
+        repl_base::text::to_stderr("\nRepeat the password: ");
+        if line()? != password {
+            bail!("the two passwords differ. Run the command again");
+        }
+    }
+    Ok(password)
 }

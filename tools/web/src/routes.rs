@@ -106,7 +106,7 @@ async fn page(app: Shared, client: Client) -> Response {
         } else {
             None
         };
-        return forms::login_form(&app, &client, StatusCode::OK, note);
+        return forms::login_form(&app, &client, StatusCode::OK, "", note);
     }
     let infos = app.board.view().await;
     let session = session.as_ref();

@@ -155,12 +155,16 @@ async function poll() {
 
 let hideResult;
 
+function closeResult() {
+  document.getElementById("said").hidden = true;
+}
+
 function say(text, isFailure) {
   const said = document.getElementById("said");
   clearTimeout(hideResult);
   said.hidden = false;
   said.classList.toggle("failed", isFailure);
-  said.textContent = text;
+  said.querySelector("p").textContent = text;
 }
 
 // Sends a command. The server runs it once, and answers each repetition with its progress.
@@ -175,7 +179,7 @@ async function command(fields) {
     // A proxy's error page has no message, and a restarted server has forgotten the command.
     if (!text || (isRunning && answer.status === 403)) return say(unknown, true);
     say(text, answer.status >= 400);
-    if (answer.status === 200) hideResult = setTimeout(() => (document.getElementById("said").hidden = true), DONE_SHOWN_MS);
+    if (answer.status === 200) hideResult = setTimeout(closeResult, DONE_SHOWN_MS);
     if (answer.status !== 202) return;
   }
 }
@@ -194,6 +198,9 @@ document.addEventListener("submit", async (event) => {
   form.removeAttribute("aria-busy");
   poll();
 });
+
+document.querySelector("#said button").addEventListener("click", closeResult);
+document.addEventListener("keydown", (event) => event.key === "Escape" && closeResult());
 
 // The second half of a double click, or a held key, could hit a button that has just appeared.
 for (const type of ["click", "keydown"]) {

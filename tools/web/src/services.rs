@@ -221,10 +221,14 @@ fn by_command(name: &str, said: Result<Said, String>, starts: bool, stops: bool)
                 .lines()
                 .map(str::trim)
                 .find(|line| !line.is_empty());
-            (
-                state,
-                first.map_or_else(|| said.complaint(), |line| shortened(line, CELL_CHARS_MAX)),
-            )
+            let detail = match (first, state) {
+                (Some(line), _) => shortened(line, CELL_CHARS_MAX),
+                (None, _) if !said.stderr.trim().is_empty() => said.complaint(),
+                (None, State::Runs) => "running".to_owned(),
+                (None, State::Stopped) => "stopped".to_owned(),
+                (None, _) => format!("failed with {}", said.complaint()),
+            };
+            (state, detail)
         }
         Err(why) => (State::Unknown, why),
     };
@@ -443,6 +447,19 @@ mod tests {
             };
             let service = by_command("pbx", Ok(said), true, true);
             assert_eq!((service.state, &*service.detail), (state, "first"));
+        }
+    }
+
+    #[test]
+    fn a_silent_status_command_has_its_state_in_words() {
+        for (line, detail) in [
+            ("true", "running"),
+            ("exit 3", "stopped"),
+            ("exit 4", "failed with exit code 4"),
+            ("echo no socket >&2; exit 1", "no socket"),
+        ] {
+            let said = run(shell(line), ASK_TIMEOUT);
+            assert_eq!(by_command("pbx", said, true, true).detail, detail);
         }
     }
 

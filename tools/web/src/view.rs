@@ -9,6 +9,7 @@ mod history;
 mod nodes;
 mod phones;
 mod service;
+mod stopped;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -17,7 +18,7 @@ mod verdict;
 
 use maud::{DOCTYPE, Markup, html};
 use repl_cluster::admin::primary::primary_among;
-use repl_cluster::admin::{Judgement, Status};
+use repl_cluster::admin::{Diagnosis, Judgement, Status};
 
 use self::text::name;
 use super::board::{Board, NodeInfo};
@@ -42,6 +43,12 @@ fn report(info: &NodeInfo) -> Option<&Status> {
 /// Returns the reports of the nodes that answered.
 fn reports(infos: &[NodeInfo]) -> impl Iterator<Item = &Status> {
     infos.iter().filter_map(report)
+}
+
+/// Whether a node is empty because the cluster has not had its first Primary.
+fn is_new(status: &Status) -> bool {
+    let diagnosis = status.diagnosis.as_ref();
+    diagnosis.is_some_and(Diagnosis::awaits_first_promotion)
 }
 
 /// Returns the verdict, or `None` until the first poll of a node has ended.
@@ -154,12 +161,12 @@ pub(super) fn page(
                 " " a href={ (scheme) "://" (address) "/" } { (name(&other.name)) }
             }
         }
-        p #said role="status" hidden {}
         main data-frame=(frame_id) {
             @for (id, part) in parts {
                 section id=(id) { (part) }
             }
         }
+        div #said hidden { p role="status" {} button type="button" { "Close" } }
     };
     let head = html! {
         script src="script.js" defer {}
@@ -168,8 +175,9 @@ pub(super) fn page(
     frame(&board.config.resource, "page", &head, &body)
 }
 
-/// Renders the login form. `note` explains why the form is being shown.
-pub(super) fn login(board: &Board, token: &str, note: Option<&str>) -> Markup {
+/// Renders the login form. `note` explains why the form is being shown, and `user` is the name from
+/// the failed attempt, if any.
+pub(super) fn login(board: &Board, token: &str, user: &str, note: Option<&str>) -> Markup {
     let body = html! {
         main {
             h1 { (name(&board.config.resource)) }
@@ -179,11 +187,12 @@ pub(super) fn login(board: &Board, token: &str, note: Option<&str>) -> Markup {
                 label {
                     "Name"
                     input #name name="name" type="text" autocomplete="username" autocapitalize="none"
-                        autocorrect="off" spellcheck="false" required autofocus;
+                        autocorrect="off" spellcheck="false" value=(user) required autofocus[user.is_empty()];
                 }
                 label {
                     "Password"
-                    input #password name="password" type="password" autocomplete="current-password" required;
+                    input #password name="password" type="password" autocomplete="current-password" required
+                        autofocus[!user.is_empty()];
                 }
                 button { "Log in" }
             }

@@ -19,6 +19,14 @@ async fn simultaneous_guesses_are_delayed_like_consecutive_ones() {
 }
 
 #[tokio::test]
+async fn a_failed_login_keeps_the_name_as_text_and_drops_the_password() {
+    let mut browser = Browser::new(&Scene::new("login"));
+    let reply = browser.try_login("\"><anna", "mistyped").await;
+    reply.assert(403, "value=\"&quot;&gt;&lt;anna\"");
+    assert!(!reply.text.contains("mistyped"));
+}
+
+#[tokio::test]
 async fn keyboards_may_vary_the_name_and_the_password() {
     let scene = Scene::with_password("login", "Gr\u{fc}\u{df}e +&%");
     for (name, password, status) in [

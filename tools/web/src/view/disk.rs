@@ -8,7 +8,7 @@ use repl_cluster::config::size;
 
 use super::nodes::disk_class;
 use super::text::status_line;
-use super::{name, primary, report, reports, time};
+use super::{is_new, name, primary, report, reports, time};
 use crate::board::{Board, NodeInfo};
 
 pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
@@ -103,6 +103,7 @@ fn copies(volume: &str, infos: &[NodeInfo]) -> Markup {
     let copies: Vec<_> = infos
         .iter()
         .filter_map(report)
+        .filter(|own| !is_new(own))
         .filter_map(|own| Some((copy(own)?, &own.node)))
         .collect();
     let states = DiskState::ALL
@@ -194,7 +195,7 @@ fn verification(told: &VerifyStatus, infos: &[NodeInfo]) -> Markup {
             @match (&told.last, &told.last_clean) {
                 (Some(last), _) if last.counts.left_blocks > 0 => p.why {
                     "The verification at " (time(&last.ended)) " left " (last.counts.left_blocks)
-                    " damaged or differing blocks. To repair them, run: replctl verify --repair"
+                    " damaged or differing blocks. To repair them, run " code { "replctl verify " span.word { "--repair" } }
                 },
                 (_, Some(at)) => p.quiet { "Last verified " (time(at)) ": all copies are intact and identical." },
                 _ => p.quiet { "No full verification has run yet." },

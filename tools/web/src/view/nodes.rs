@@ -4,7 +4,8 @@ use maud::{Markup, html};
 use repl_cluster::admin::{Cause, Connection, DiskState, Health, Role, Status};
 use repl_cluster::config::{Node, NodeRole};
 
-use super::{Controls, name, primary, report};
+use super::text::sentence;
+use super::{Controls, is_new, name, primary, report};
 use crate::board::{Board, NodeInfo};
 use crate::facts::{Service, State};
 
@@ -34,6 +35,7 @@ fn card(
 ) -> Markup {
     let own = report(info);
     let class = match own.map(|status| status.health) {
+        _ if own.is_some_and(is_new) => "unknown",
         Some(Health::Ok) => "good",
         Some(Health::Degraded) => "warn",
         Some(Health::Down) => "bad",
@@ -50,7 +52,7 @@ fn card(
             }
             @if let Some(report) = report(info) { (disk(report, causes)) }
             @if let Some(Err(why)) = &info.disk {
-                p.why { (name(&why.to_string())) }
+                (reason(&node.name, &why.to_string(), causes))
                 @if seen.is_some_and(|status| is_reached(status, node)) {
                     p.facts { "The Primary is connected to this node. Check the network between this node and the host that serves this page." }
                 }
@@ -72,7 +74,19 @@ fn health(info: &NodeInfo) -> &'static str {
     match &info.disk {
         None => "connecting",
         Some(Err(_)) => "no answer",
+        Some(Ok(status)) if is_new(status) => "new",
         Some(Ok(status)) => status.health.as_str(),
+    }
+}
+
+/// Renders why a node is not `ok`. The text is folded if the banner already has the causes.
+fn reason(node: &str, text: &str, causes: &[Cause]) -> Markup {
+    html! {
+        @if causes.is_empty() {
+            p.why { (sentence(text)) }
+        } @else {
+            details id={ "reason-" (node) } { summary.quiet { "Details" } p.why { (sentence(text)) } }
+        }
     }
 }
 
@@ -82,11 +96,13 @@ fn disk(status: &Status, causes: &[Cause]) -> Markup {
     let all = volumes.first().map(|first| first.disk_state);
     let all = all.filter(|state| volumes.iter().all(|volume| volume.disk_state == *state));
     html! {
-        @if !status.health_reason.is_empty() { p.why { (name(&status.health_reason)) } }
-        @for notice in status.notices_beside(causes) { p.why { (name(&notice)) } }
+        @if !status.health_reason.is_empty() { (reason(&status.node, &status.health_reason, causes)) }
+        @for notice in status.notices_beside(causes) { p.why { (sentence(&notice)) } }
         p.facts {
             @if status.role == Role::Witness {
                 span { "Votes, and has no copy" }
+            } @else if is_new(status) {
+                span { "Empty" }
             } @else if let Some(state) = all {
                 span class=(disk_class(state)) { (state.as_str()) }
             } @else {
@@ -126,7 +142,7 @@ fn services(
         None => html! {},
         // The advice to start the web server would mislead while the whole host is off.
         Some(Err(_)) if matches!(info.disk, Some(Err(_))) => html! {},
-        Some(Err(why)) => html! { p.quiet { "Service status unavailable: " (name(why)) } },
+        Some(Err(why)) => html! { p.quiet { "Service status unavailable: " (sentence(why)) } },
         Some(Ok(facts)) => html! {
             @if !facts.services.is_empty() {
                 ul.services id={ "services-" (node.name) } {

@@ -217,6 +217,116 @@ fn past(now: SystemTime, lines: &[(u64, Weight, &str)]) -> NodeInfo {
     })
 }
 
+/// Returns the text of a part, without the contents of its closed menus.
+fn visible(board: &Board, infos: &[NodeInfo], id: &str) -> String {
+    let mut parts = parts(board, infos, None).into_iter();
+    let html = parts.find(|part| part.0 == id).unwrap().1.into_string();
+    let pieces = html.split("</details>");
+    let open = pieces.map(|piece| piece.split("</summary>").next().unwrap());
+    words(maud::PreEscaped(open.collect()))
+}
+
+/// Returns the answers of three connected Secondaries, each with `change` applied.
+fn secondaries(change: impl Fn(&mut Status)) -> [NodeInfo; 3] {
+    let names = ["pbx-a", "pbx-b", "pbx-c"];
+    names.map(|node| {
+        answer(node, Role::Secondary, |status| {
+            (status.primary, status.health) = (None, repl_cluster::admin::Health::Ok);
+            status.health_reason.clear();
+            let connected = status.peers[0].clone();
+            status.peers.fill(connected);
+            let others = names.into_iter().filter(|other| *other != node);
+            for (peer, other) in status.peers.iter_mut().zip(others) {
+                peer.name = other.into();
+            }
+            change(status);
+        })
+    })
+}
+
+#[test]
+fn a_new_cluster_does_not_look_broken() {
+    let infos = secondaries(|status| {
+        (status.epoch, status.health) = (0, repl_cluster::admin::Health::Degraded);
+        status.volumes[0].disk_state = DiskState::Inconsistent;
+        status.diagnosis = serde_json::from_str(r#"{"ailment":"never-promoted"}"#).unwrap();
+    });
+    let board = three_nodes();
+    assert_contains(
+        &visible(&board, &infos, "verdict"),
+        &["New cluster", "Next step", "replctl promote"],
+    );
+    for (id, part) in parts(&board, &infos, None) {
+        for alarm in ["bad\"", "warn\"", "down", "degraded", "Inconsistent"] {
+            assert!(!part.0.contains(alarm), "{id}: {}", part.0);
+        }
+    }
+}
+
+#[test]
+fn an_outage_is_stated_once_and_before_its_cause() {
+    let text = visible(&three_nodes(), &secondaries(|_| ()), "verdict").to_lowercase();
+    assert!(text.starts_with("nobody serves"), "{text}");
+    assert_eq!(text.matches("no node is primary").count(), 1, "{text}");
+}
+
+#[test]
+fn a_card_does_not_repeat_the_cause_of_the_banner() {
+    let mut infos = vec![NodeInfo::default(); 3];
+    infos[0] = answer("pbx-a", Role::Primary, |_| ());
+    assert_contains(&visible(&three_nodes(), &infos, "verdict"), &["pbx-c"]);
+    let cards = visible(&three_nodes(), &infos, "nodes");
+    assert!(
+        cards.contains("Details") && !cards.contains("reached"),
+        "{cards}"
+    );
+}
+
+#[test]
+fn the_banner_names_a_service_that_runs_on_no_host() {
+    use State::{Changes, Failed, Runs, Stopped, Unknown};
+    let (dir, mut board) = (tempfile::tempdir().unwrap(), three_nodes());
+    board.config.web = config(dir.path(), 9784, "x", "anyone").web;
+    for (states, headline) in [
+        ([Stopped, Stopped, Failed], "sip runs on no hoststopped"),
+        (
+            [Failed, Stopped, Unknown],
+            "sip runs on no host that answers",
+        ),
+        ([Stopped, Runs, Stopped], "pbx-a serves"),
+        ([Changes, Stopped, Stopped], "pbx-a serves"),
+        ([Unknown, Stopped, Stopped], "pbx-a serves"),
+    ] {
+        let mut infos = states.map(|state| {
+            let mut facts = facts("sip");
+            facts.services[0].state = state;
+            host(facts)
+        });
+        infos[0].disk = answer("pbx-a", Role::Primary, |_| ()).disk;
+        let text = visible(&board, &infos, "verdict");
+        assert!(text.starts_with(headline), "{text}");
+    }
+}
+
+#[test]
+fn the_history_has_headings_and_the_length_of_an_ended_problem() {
+    let ended = |lasted_ms| {
+        let mut facts = facts("lost");
+        facts.history[0].lasted_ms = lasted_ms;
+        host(facts)
+    };
+    for (ms, length) in [(7100, "7.1 s"), (120_000, "2 min"), (7_200_000, "2 h")] {
+        let text = words(history::part(
+            &three_nodes(),
+            &[ended(None), ended(Some(ms))],
+        ));
+        assert_contains(
+            &text,
+            &["Reported by", &format!("pbx-a, pbx-blost lasted {length}")],
+        );
+    }
+}
+
 #[test]
 fn the_primary_of_the_newest_epoch_serves() {
     let infos = [
@@ -397,7 +507,7 @@ fn lines_are_merged_only_if_they_are_equal_close_and_of_different_nodes() {
     let rows = |infos: &[NodeInfo]| {
         history::part(&three_nodes(), infos)
             .into_string()
-            .matches("<li ")
+            .matches("<time ")
             .count()
     };
     let line = |seconds, text| (seconds, Weight::Warn, text);

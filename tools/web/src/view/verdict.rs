@@ -3,9 +3,11 @@
 
 use maud::{Markup, html};
 use repl_base::ui::advice::shown_command;
-use repl_cluster::admin::{Cause, Health, Judgement};
+use repl_cluster::admin::verdict::Unused;
+use repl_cluster::admin::{Advice, Code, Health, Judgement};
 
 use super::history::news;
+use super::stopped::Stopped;
 use super::text::{self, capitalised, name};
 use crate::board::{Board, NodeInfo};
 
@@ -13,20 +15,29 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo], found: Option<&Judgement>)
     let Some(found) = found else {
         return html! { div.verdict { h1 { "Connecting to the nodes" } } };
     };
-    let class = match found.health {
-        Health::Ok => "good",
-        Health::Degraded if !found.is_split() => "warn",
-        Health::Degraded | Health::Down => "bad",
+    let stopped = Stopped::find(board, infos, found);
+    let (class, badge) = match found.health {
+        _ if found.unused.is_some() => ("unused", "not in use"),
+        _ if stopped.is_some() => ("warn", "stopped"),
+        Health::Ok => ("good", found.health.as_str()),
+        Health::Degraded if !found.is_split() => ("warn", found.health.as_str()),
+        Health::Degraded | Health::Down => ("bad", found.health.as_str()),
     };
-    let (headline, rest) = lines(found);
+    let (headline, rest) = match (&stopped, lines(found)) {
+        (Some(stopped), _) => (stopped.headline(), &*found.summary),
+        (None, (headline, rest)) if found.serves.is_some() => (headline.to_owned(), rest),
+        (None, (headline, rest)) => (capitalised(headline), rest),
+    };
+    let is_repeated = found.causes.iter().any(|cause| cause.text == rest);
     html! {
         div class={ "verdict " (class) } {
             header {
-                h1 { @if found.serves.is_some() { (name(headline)) } @else { (name(&capitalised(headline))) } }
-                @if !found.is_locked_out { span class={ "health " (class) } { (found.health.as_str()) } }
+                h1 { (name(&headline)) }
+                @if !found.is_locked_out { span class={ "health " (class) } { (badge) } }
             }
-            p.may { (name(&sentence(rest, board))) }
-            @for found in &found.causes { (cause(found)) }
+            @if !is_repeated { p.may { (text::sentence(&sentence(rest, board))) } }
+            @if let Some(stopped) = &stopped { (stopped.step()) }
+            @for index in 0..found.causes.len() { (cause(found, index)) }
             (news(board, infos))
         }
     }
@@ -36,6 +47,8 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo], found: Option<&Judgement>)
 fn lines(found: &Judgement) -> (&str, &str) {
     if found.is_split() {
         ("Split brain", &found.summary)
+    } else if found.unused == Some(Unused::New) {
+        ("New cluster", &found.summary)
     } else if found.serves.is_some() && found.health == Health::Down {
         ("The service is down", &found.summary)
     } else if found.serves.is_none() && found.is_locked_out {
@@ -45,16 +58,45 @@ fn lines(found: &Judgement) -> (&str, &str) {
     }
 }
 
-/// Renders a cause and its steps.
-fn cause(cause: &Cause) -> Markup {
+/// Renders a cause and its steps. A step that can lose data is folded while a harmless one comes
+/// before it, together with the steps that follow it.
+fn cause(found: &Judgement, index: usize) -> Markup {
+    let cause = &found.causes[index];
+    let is_harmless = |step: &Advice| step.loses.is_none();
+    let harmless = cause.advice.iter().take_while(|s| is_harmless(s)).count();
+    let mut earlier = found.causes[..index]
+        .iter()
+        .filter_map(|c| c.advice.first());
+    // Every way out of a split brain loses data.
+    let is_folded = !found.is_split() && (harmless > 0 || earlier.any(is_harmless));
+    let (shown, folded) = match is_folded {
+        true => cause.advice.split_at(harmless),
+        false => cause.advice.split_at(cause.advice.len()),
+    };
     html! {
         div.cause {
-            p { strong { (name(&cause.text)) } " " span.quiet.word { "[" (cause.code) "]" } }
-            @for step in &cause.advice {
-                p.step { "On " (name(&step.host)) ": " (name(&step.text)) }
-                @if let Some(loses) = &step.loses { p.loses { "This can lose " (name(loses)) } }
-                @if let Some(command) = shown_command(step) { (text::command(&command)) }
+            @if found.unused.is_some() && cause.is(Code::NoPrimary) && !shown.is_empty() {
+                p { strong { "Next step" } }
+            } @else {
+                p { strong { (text::sentence(&cause.text)) } " " span.quiet.word { "[" (cause.code) "]" } }
             }
+            (steps(shown))
+            @if !folded.is_empty() {
+                details id={ "resort-" (index) "-" (cause.code) } {
+                    summary.quiet { "If the steps above do not help" }
+                    (steps(folded))
+                }
+            }
+        }
+    }
+}
+
+fn steps(steps: &[Advice]) -> Markup {
+    html! {
+        @for step in steps {
+            p.step { "On " (name(&step.host)) ": " (text::sentence(&step.text)) }
+            @if let Some(loses) = &step.loses { p.loses { "This can lose " (name(loses)) } }
+            @if let Some(command) = shown_command(step) { (text::command(&command)) }
         }
     }
 }
@@ -74,8 +116,6 @@ fn sentence(text: &str, board: &Board) -> String {
 
 #[cfg(test)]
 mod tests {
-    use repl_cluster::admin::Advice;
-
     use super::*;
 
     #[test]
@@ -86,15 +126,38 @@ mod tests {
     }
 
     #[test]
-    fn a_step_that_can_lose_data_lacks_its_answer() {
+    fn a_step_that_can_lose_data_is_folded_only_behind_a_harmless_one() {
         let config = repl_testing::Site::new("abc").config;
-        let mut found = repl_testing::example_status().causes(&config).remove(0);
-        found.advice = vec![
-            Advice::run("a", "force it", "replctl promote --force")
-                .confirmed("pbx")
-                .losing("writes"),
-        ];
-        let html = super::cause(&found).into_string();
+        let status = repl_testing::example_status();
+        let mut found = Judgement::new(&config, &[Some(Ok(&status)), None, None]);
+        let example = found.causes[0].clone();
+        let step = |text: &str| match text {
+            "wipe" => Advice::manual("a", text).losing("data"),
+            _ => Advice::manual("a", text),
+        };
+        for (causes, is_shown) in [
+            (&["start wipe"][..], false),
+            (&["start", "wipe mount"], false),
+            (&["wipe mount"], true),
+            (&["", "wipe", "start"], true),
+        ] {
+            found.causes = vec![example.clone(); causes.len()];
+            for (cause, words) in found.causes.iter_mut().zip(causes) {
+                cause.advice = words.split_whitespace().map(step).collect();
+            }
+            let html = String::from_iter((0..causes.len()).map(|at| cause(&found, at).0));
+            let open = html.split("<details").next().unwrap();
+            assert!(html.contains("wipe"), "{html}");
+            let is_there = ["wipe", "can lose"].map(|text| open.contains(text));
+            assert_eq!(is_there, [is_shown; 2], "{html}");
+            assert!(is_shown || !open.contains("mount"), "{html}");
+        }
+    }
+
+    #[test]
+    fn a_step_that_can_lose_data_lacks_its_answer() {
+        let force = Advice::run("a", "force it", "replctl promote --force");
+        let html = steps(&[force.confirmed("pbx").losing("writes")]).into_string();
         repl_testing::assert_contains(&html, &["<code>replctl promote ", ">--force</span></code>"]);
     }
 }
