@@ -42,7 +42,7 @@ fn compare_once(site: &Site, host: Node) -> Outcome {
     {
         return differs("the hosts differ");
     }
-    let screen = verdict::screen(site.machine(host));
+    let screen = verdict::screen(site.machine(host), "");
     let has_codes = |text: &str, codes: &BTreeSet<&str>| {
         codes.iter().all(|code| text.contains(&format!("[{code}]")))
     };

@@ -291,7 +291,7 @@ impl Site {
     pub(crate) fn print_screens_and_logs(&self) {
         println!("--- faults that are not repaired: {:?}", self.faults);
         for host in self.consoles() {
-            let screen = verdict::screen(self.machine(host));
+            let screen = verdict::screen(self.machine(host), "");
             println!("--- {host}# replctl status --all\n{screen}");
         }
         for Init { machine, .. } in &self.machines {

@@ -135,7 +135,8 @@ impl Site {
 
     /// Begins with a healthy cluster. The loss must be reported, and cost no protection.
     fn lose_path(&mut self, fault: PathFault) -> Outcome {
-        let shows = |site: &Self, host, text| verdict::screen(site.machine(host)).contains(text);
+        let shows =
+            |site: &Self, host, text| verdict::screen(site.machine(host), "").contains(text);
         if !wait_for(BOUND, || !shows(self, fault.from, "not tested yet")) {
             return Err("the paths are never tested".to_owned());
         }

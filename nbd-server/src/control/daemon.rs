@@ -12,7 +12,6 @@ use std::time::Duration;
 use data_path::channel::{ControlEnd, DataHandle, Stream, ToControl};
 use data_path::reactor::exec::FatalSignals;
 use nix::sys::signal::{SigSet, Signal};
-use repl_cluster::admin::Status;
 use repl_cluster::admin::facts::topics::PACEMAKER_VIEW;
 use repl_cluster::admin::protocol::Request;
 use repl_cluster::config::Config;

@@ -64,7 +64,7 @@ fn codes(verdict: &Judgement) -> String {
     let mut all = Vec::new();
     for cause in verdict.faults() {
         let place = cause.node.as_ref().map(|node| format!(" on {node}"));
-        let entry = format!("{}{}", cause.code, place.unwrap_or_default());
+        let entry = format!("{}{}", cause.code_name(), place.unwrap_or_default());
         if !all.contains(&entry) {
             all.push(entry);
         }

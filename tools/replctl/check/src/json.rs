@@ -2,7 +2,7 @@
 
 use repl_base::Failure;
 use repl_base::ui::output::to_json;
-use repl_cluster::admin::problem::Problem;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::Node;
 use serde_json::{Value, json};
 
@@ -28,21 +28,13 @@ fn item(me: &str, (subject, outcome): &Line) -> Value {
         Err(problem) => problem,
     };
     // A step for the host that has looked has no name yet.
-    let mut advice = problem.remedies.clone();
-    for step in advice.iter_mut().filter(|step| step.host.is_empty()) {
-        me.clone_into(&mut step.host);
-    }
+    let mut named = problem.clone().on(me);
+    named.node.clone_from(&problem.node);
     json!({
         "subject": subject,
         "result": if problem.is_failure() { "fail" } else { "warn" },
         "text": problem.to_string(),
-        "problem": {
-            "code": problem.code.name(),
-            "severity": problem.severity,
-            "node": problem.host,
-            "text": problem.seen,
-            "advice": advice,
-        },
+        "problem": named,
     })
 }
 
@@ -72,7 +64,7 @@ mod tests {
             ["ok", "warn", "fail"]
         );
         let step = json!({"host": "pbx-a", "text": "renew it", "command": "renew", "loses": null});
-        let expected = json!({"code": "update-step", "severity": "degraded", "node": null, "text": "old", "advice": [step]});
+        let expected = json!({"code": "update-step", "severity": "degraded", "node": null, "text": "old", "remedy": "on pbx-a, renew it: run renew", "advice": [step]});
         assert_eq!(items[1]["problem"], expected);
     }
 }
