@@ -23,7 +23,7 @@ printf '#!/bin/sh\nexec sleep infinity\n' > "$T/service"
 chmod 755 "$T/service"
 config=/etc/replicator/pbx.toml
 
-power_on() {
+boot_monitored_host() {
     rm -rf "$T/$1/run"
     start_bare_host "$1" /var/log
     # The unit of repld creates that directory.
@@ -60,7 +60,7 @@ set_metrics() {
 }
 
 for n in "${names[@]}"; do
-    power_on "$n"
+    boot_monitored_host "$n"
     {
         print_config 16MiB data=16MiB
         printf '\n[policy]\nmemory = "64MiB"\ndisk_timeout_ms = 30000\n\n[failover]\ncommand = "%s"\n\n' "$T/service"
@@ -188,7 +188,7 @@ say "Prometheus scrapes three hosts with TLS, also after a change of the token"
 end_host pbx-a
 icinga_shows '^WARNING REPLICATOR WARNING - pbx \[.* on pbx-a.*\]: pbx-[bc] serves.* \| nodes=2'
 prometheus_shows 'sum(up) == 2 and sum(repld_serving{node!="pbx-a"}) == 1'
-power_on pbx-a
+boot_monitored_host pbx-a
 start_node pbx-a
 icinga_shows '^OK REPLICATOR OK - pbx: pbx-[bc] serves.* \| nodes=3'
 prometheus_shows 'sum(repld_cluster_health{health="ok"}) == 3'
