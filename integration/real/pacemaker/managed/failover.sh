@@ -18,7 +18,7 @@ power_off "$active"
 wait_for 40 "another host takes over" has_left "$active"
 lost=$active
 wait_for 40 "the outage is recorded" gives "$standby" 0 "replctl events --all --readable" \
-    "the service moved from $lost to .* after an outage of .*: $lost stopped answering" "pacemaker.service (replctl ocf): promote: done"
+    "the service moved from $lost to .* after an outage of .*: $lost stopped answering" "pacemaker.service.*replctl ocf): promote: done"
 power_on "$lost"
 settle
 # Only this test has a real journal. The hosts have no ssh.
