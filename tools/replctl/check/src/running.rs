@@ -57,14 +57,20 @@ fn masked_unit(config: &Config) -> Option<Problem> {
 pub(super) fn check(host: &Host<'_>) -> Vec<Outcome> {
     let (config, node) = (host.config, host.node);
     let dead = |device: &UsedDevice| as_failure(device.finding(config, node, None));
+    let is_new = |report: &Status| {
+        let is_sound = report.findings.is_empty() && report.health != Health::Down;
+        is_sound
+            && report
+                .diagnosis
+                .iter()
+                .any(Diagnosis::awaits_first_promotion)
+    };
     let mut found = match status_of(node) {
         Ok(report) if report.health == Health::Ok && report.findings.is_empty() => {
             return vec![Ok("repld runs, and reports no fault".into())];
         }
-        Ok(report)
-            if report.findings.is_empty() && report.health != Health::Down && is_new(&report) =>
-        {
-            return vec![Ok("repld runs, and waits for its first use".into())];
+        Ok(report) if is_new(&report) => {
+            return vec![Ok("repld runs, and is not in use yet".into())];
         }
         Ok(report) => problems(config, &report),
         Err(ClientError::Absent { .. }) => {
@@ -89,13 +95,6 @@ pub(super) fn check(host: &Host<'_>) -> Vec<Outcome> {
         }
     }
     found.into_iter().map(Err).collect()
-}
-
-fn is_new(report: &Status) -> bool {
-    report
-        .diagnosis
-        .as_ref()
-        .is_some_and(Diagnosis::awaits_first_promotion)
 }
 
 fn as_failure(mut problem: Problem) -> Problem {

@@ -69,10 +69,6 @@ pub fn overdue(config: &Config, primary: &str) -> Problem {
 pub fn not_set_up(config: &Config, primary: &str) -> Problem {
     let text = format!("no backups are made, because the Primary {primary} has no [backup]");
     let what = "copy [backup] and the files that it names from the other host, and enable it";
-    sparing(Code::NoBackup, Severity::Degraded, &text).with([Advice::replctl(
-        config,
-        primary,
-        what,
-        "backup --enable",
-    )])
+    let step = Advice::replctl(config, primary, what, "backup --enable");
+    sparing(Code::NoBackup, Severity::Degraded, &text).with([step])
 }

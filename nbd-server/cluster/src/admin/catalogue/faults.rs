@@ -148,13 +148,11 @@ pub fn data_file_gone(node: &str, cause: &str) -> Problem {
 pub fn lock_file_gone(resource: &str, node: &str, cause: &str) -> Problem {
     let text = format!("on {node}, {cause}: other programs cannot see that repld runs");
     let restart = format!("systemctl restart repld@{resource}");
-    let step = Advice::run(
-        node,
-        "restart repld while this node is not Primary",
-        restart,
-    );
-    let finding = Problem::warning(Code::FilesGone, text).sparing();
-    finding.with([step.doing(Action::StopNode)])
+    let when = "restart repld while this node is not Primary";
+    let step = Advice::run(node, when, restart).doing(Action::StopNode);
+    Problem::warning(Code::FilesGone, text)
+        .with([step])
+        .sparing()
 }
 
 /// A verification left damaged blocks on these nodes, of which another node may have good copies.
@@ -232,12 +230,10 @@ pub(crate) fn dead_device(node: &str, device: &str, volume: &str, commands: &[St
         "{device} (volume {volume}) on {node} has lost its connection to repld and does not reconnect"
     );
     let commands = commands.join(" && ");
-    let step = Advice::run(
-        node,
-        "stop any program that uses it, and replace the device",
-        commands,
-    );
-    Problem::notice(Code::DeadMount, text).with([step])
+    let step = "stop any program that uses it, and replace the device";
+    Problem::notice(Code::DeadMount, text)
+        .on(node)
+        .run(step, commands)
 }
 
 /// The nodes in `missing`, which must not be empty, left the config file without `replctl drop`.
@@ -266,10 +262,9 @@ fn no_restart(node: &str, error: impl Display) -> String {
 
 /// The config file can no longer be loaded.
 pub fn bad_config(severity: Severity, node: &str, error: impl Display) -> Problem {
-    Problem::new(Code::NoRestart, severity, no_restart(node, error)).with([Advice::manual(
-        node,
-        "correct or restore that file, or run replctl adjust --all on another host",
-    )])
+    let work = "correct or restore that file, or run replctl adjust --all on another host";
+    Problem::new(Code::NoRestart, severity, no_restart(node, error))
+        .with([Advice::manual(node, work)])
 }
 
 /// The TLS secret or certificates can no longer be loaded. `error` contains the first step.
@@ -360,11 +355,8 @@ fn service_names(config: &Config) -> (String, String) {
 pub fn service_down(config: &Config, node: &str, why: &str) -> Problem {
     let (_, units) = service_names(config);
     let text = format!("the service does not answer on {node}: {why}");
-    Problem::warning(Code::ServiceDown, text).with([repairs::log_of(
-        node,
-        "if that lasts, read the cause",
-        &units,
-    )])
+    let step = repairs::log_of(node, "if that lasts, read the cause", &units);
+    Problem::warning(Code::ServiceDown, text).with([step])
 }
 
 /// The service of `[service]` waits on this node for a lease, with its calls.
@@ -425,15 +417,11 @@ pub fn no_auto_failover(
         "that node cannot take over"
     };
     let text = format!("auto-failover is not running on {node}, so {effect}");
-    // A replaced host has not enabled the unit. A restart also replaces a process of version 0.1,
-    // which sends no reports.
+    // A replaced host has not enabled the unit. A restart also replaces a process that hangs.
     let unit = format!("replicator-failover@{resource}");
     let command = format!("systemctl enable {unit} && systemctl restart {unit}");
-    Problem::new(Code::NoAutoFailover, severity, text).with([Advice::run(
-        node,
-        "start auto-failover",
-        command,
-    )])
+    let step = Advice::run(node, "start auto-failover", command);
+    Problem::new(Code::NoAutoFailover, severity, text).with([step])
 }
 
 /// The service has failed, and stays on this node because no other host would do better.
@@ -452,12 +440,8 @@ pub fn service_retried(config: &Config, node: &str, how: &str, pause_s: u64) -> 
 /// An operator has run `replctl maintenance on`.
 pub fn maintenance(config: &Config, node: &str) -> Problem {
     let text = "maintenance is on: the service is not restarted, and no host takes over";
-    let step = Advice::replctl(
-        config,
-        node,
-        "end the maintenance when the work is done",
-        "maintenance off",
-    );
+    let end = "end the maintenance when the work is done";
+    let step = Advice::replctl(config, node, end, "maintenance off");
     Problem::warning(Code::Maintenance, text).with([step])
 }
 
@@ -476,19 +460,13 @@ pub fn no_gateway(config: &Config, node: &str) -> Problem {
     let gateway = config.service.as_ref().and_then(|service| service.gateway);
     let gateway = gateway.map_or_else(|| "of [service]".to_owned(), |ip| ip.to_string());
     let text = format!("the gateway {gateway} does not answer {node}, so phones may not reach it");
-    let remedy = "check the link to the phones' network, and that the gateway answers ping";
-    gateway_fault(node, text, remedy)
+    let problem = Problem::warning(Code::NoGateway, text).on(node).sparing();
+    problem.fix("check the link to the phones' network, and that the gateway answers ping")
 }
 
 /// `replctl auto-failover` may not open an ICMP socket.
 pub fn gateway_untested(node: &str) -> Problem {
     let text = format!("auto-failover on {node} may not send pings, so the gateway is not tested");
-    gateway_fault(node, text, "run auto-failover as root, with CAP_NET_RAW")
-}
-
-fn gateway_fault(node: &str, text: String, remedy: &str) -> Problem {
-    Problem::warning(Code::NoGateway, text)
-        .on(node)
-        .fix(remedy)
-        .sparing()
+    let problem = Problem::warning(Code::NoGateway, text).on(node).sparing();
+    problem.fix("run auto-failover as root, with CAP_NET_RAW")
 }

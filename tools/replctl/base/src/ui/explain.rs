@@ -8,24 +8,17 @@ use crate::Failure;
 use crate::ui::help::MANUAL_DIR;
 use crate::ui::output::{fold, print};
 
-/// Returns the line that refers to `replctl explain`, or an empty string without codes.
-pub(crate) fn hint(codes: &[Code]) -> String {
-    let names: Vec<_> = codes.iter().map(|code| code.name()).collect();
-    if names.is_empty() {
-        return String::new();
-    }
-    format!("  what to do: replctl explain {}\n", names.join(" "))
-}
-
-/// Like [`hint`], for the codes of `causes` and then those of `more`, each once.
+/// Returns the line that refers to `replctl explain`, for the codes of `causes` and then those of
+/// `more`, each once. Without codes it is empty.
 pub fn hint_for(causes: &[Problem], more: impl IntoIterator<Item = Code>) -> String {
-    let mut codes = Vec::new();
-    for code in causes.iter().map(|cause| cause.code).chain(more) {
-        if !codes.contains(&code) {
-            codes.push(code);
-        }
+    let mut names = Vec::new();
+    for name in causes.iter().map(|c| c.code).chain(more).map(Code::name) {
+        names.extend((!names.contains(&name)).then_some(name));
     }
-    hint(&codes)
+    match names.join(" ") {
+        none if none.is_empty() => none,
+        names => format!("  what to do: replctl explain {names}\n"),
+    }
 }
 
 /// Converts an entry from Markdown to plain text, with one line for each paragraph.
@@ -130,7 +123,7 @@ mod tests {
         assert_eq!(hint_for(&[], []), "");
         assert_eq!(
             hint_for(&[], [Code::NoTls, Code::Stopping, Code::NoTls]),
-            hint(&[Code::NoTls, Code::Stopping])
+            hint_for(&[], [Code::NoTls, Code::Stopping])
         );
     }
 
