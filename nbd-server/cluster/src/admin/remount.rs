@@ -16,6 +16,9 @@ pub struct Remount {
     pub(crate) restore: String,
     /// Does the same on a host that has never had them.
     pub(crate) elsewhere: String,
+    /// Whether that line also promotes the node, as the mount helper does.
+    #[serde(default)]
+    pub(crate) promotes: bool,
 }
 
 /// The devices of the latest Primary, as another node remembers them. That host may be gone.

@@ -462,6 +462,7 @@ impl UsedDevice {
                 remove: remove[0].clone(),
                 restore: mount.clone(),
                 elsewhere: mount,
+                promotes: true,
             };
         }
         Remount {
@@ -470,6 +471,7 @@ impl UsedDevice {
             remove: remove.join(" && "),
             restore: then_mount(&[connect]),
             elsewhere: then_mount(&prepare),
+            promotes: false,
         }
     }
 }

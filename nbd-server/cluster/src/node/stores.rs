@@ -172,7 +172,7 @@ fn missing_store_advice(config: &Config, known: &Devices, at: &StoreAt) -> Strin
             "{path}, the store of volume {name}, is missing, too small or in use: attach its disk ({disk}) and restart repld"
         ),
         None => format!(
-            "{path}, the store of volume {name}, is missing, too small or in use: mount or attach it and restart repld; if it is lost, create an empty store of the volume's size there"
+            "{path}, the store of volume {name}, is missing, too small or in use: mount or attach it and restart repld, or run replctl check if it is there; if it is lost, create an empty store of the volume's size there"
         ),
     }
 }

@@ -1,4 +1,4 @@
-//! The findings that the Primary reports for nodes that cannot report them.
+//! The findings that the Primary gets from the reports of other nodes.
 
 use repl_cluster::admin::verdict::rules::{Host, Pair, settings};
 use repl_cluster::admin::{Code, Problem, Role, Status, faults};
@@ -7,9 +7,12 @@ use repl_cluster::config::Config;
 pub(super) fn findings(config: &Config, own: &Status, peers: &[&Status]) -> Vec<Problem> {
     let is_followed = |peer: &&&Status| own.role == Role::Primary && own.reaches(&peer.node);
     let peers = peers.iter().filter(is_followed);
-    peers
-        .filter_map(|peer| witness_disk(config, peer).or_else(|| not_joined(config, own, peer)))
-        .collect()
+    let mut found: Vec<_> = peers
+        .filter_map(|peer| witness_disk(config, peer).or_else(|| unprotected(config, own, peer)))
+        .collect();
+    // Two standbys show the same fault of the Primary.
+    found.dedup();
+    found
 }
 
 /// `repl-witness` has neither metrics nor `[notify]`. It may be a stranger's, so it must neither call
@@ -26,14 +29,15 @@ fn witness_disk(config: &Config, peer: &Status) -> Option<Problem> {
 }
 
 /// A host without `[service]` cannot tell that it lacks the section.
-fn not_joined(config: &Config, own: &Status, peer: &Status) -> Option<Problem> {
+fn unprotected(config: &Config, own: &Status, peer: &Status) -> Option<Problem> {
     let (active, standby) = (Host::of(config, own)?, Host::of(config, peer)?);
-    let found = settings::not_joined(Pair {
+    let pair = Pair {
         config,
         active,
         standby,
-    })
-    .ok()??;
+    };
+    let mut rules = [settings::not_joined, settings::bypassed].into_iter();
+    let found = rules.find_map(|rule| rule(pair).ok()?)?;
     Some(found.sparing())
 }
 

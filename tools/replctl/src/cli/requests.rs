@@ -11,6 +11,7 @@ use repl_base::ui::output::{Reader, print, print_styled, to_json};
 use repl_base::ui::{explain, status};
 use repl_cluster::admin::adjusted::Line;
 use repl_cluster::admin::client::{Client, ClientError};
+use repl_cluster::admin::facts::Facts;
 use repl_cluster::admin::file_system::FileSystem;
 use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::admin::undo::UndoStatus;
@@ -231,7 +232,7 @@ pub(super) fn show_status(
 ) -> Result<(), Failure> {
     let screen = Screen::new(json);
     let is_managed = repl_pacemaker::host::manages(config, node);
-    let text = |status: &Status| {
+    let text = |status: &Status, facts: Option<Facts>| {
         let status = &mut status.clone();
         if is_managed {
             status.facts.get_or_insert_default().set_pacemaker();
@@ -240,14 +241,19 @@ pub(super) fn show_status(
             return screen.json(&StatusWithCodes::new(status, config), watch);
         }
         let causes = status.causes(config);
+        // A notice names the mount of fstab.
+        status.facts = status.facts.take().or(facts);
         let table = status::table(status, &causes, screen.colour);
-        Ok::<_, Failure>(table + &explain::hint_for(&causes, status.codes(config)))
+        let codes = status.codes(config).into_iter();
+        // Without a fault, only a finding is on the screen.
+        let shown = codes.filter(|code| !causes.is_empty() || status.has(*code));
+        Ok::<_, Failure>(table + &explain::hint_for(&causes, shown))
     };
     let (mut client, mut status) = first_status(node, named)?;
     if !watch {
         // If `repld` stops now, its first answer is still worth showing.
-        let _ = feed::renew(&mut client, &mut status);
-        return print_styled(&text(&status)?).map(drop);
+        let facts = feed::renew(&mut client, &mut status).ok().flatten();
+        return print_styled(&text(&status, facts)?).map(drop);
     }
     client.submit(&Request::Watch)?;
     let mut last = None;
@@ -266,7 +272,7 @@ pub(super) fn show_status(
             continue;
         }
         last = Some(shown);
-        if screen.redraw(&text(&status)?)? == Reader::Closed {
+        if screen.redraw(&text(&status, None)?)? == Reader::Closed {
             return Ok(());
         }
     }

@@ -3,9 +3,10 @@
 
 use super::causes::{EFFECTS_OF_PROTECT, unfinished_protect};
 use crate::admin::Problem;
-use crate::admin::facts::topics::PACEMAKER;
+use crate::admin::facts::topics::{FSTAB, PACEMAKER};
 use crate::admin::finding::NO_PRIMARY;
 use crate::admin::{Code, Severity, Status};
+use crate::host::shell::quoted;
 
 const NOT_PROMOTED: &str =
     "nobody serves: Pacemaker has promoted no node; replctl status --all says why";
@@ -17,11 +18,15 @@ impl Status {
         let is_managed = self.fact(&PACEMAKER) == Some(true);
         let has_cause = causes.iter().any(|cause| cause.is(Code::NoPrimary));
         let lacks_primary = self.diagnosis.as_ref().is_some_and(|it| it.lacks_primary);
-        let outage = (lacks_primary && !has_cause).then_some(if is_managed {
-            NOT_PROMOTED
-        } else {
-            NO_PRIMARY
-        });
+        let outage = match self.fact(&FSTAB).unwrap_or_default().first() {
+            _ if !lacks_primary || has_cause => String::new(),
+            _ if is_managed => NOT_PROMOTED.to_owned(),
+            Some(point) => format!(
+                "nobody serves: no node is Primary; run mount {} on the host that is to serve",
+                quoted(point)
+            ),
+            None => NO_PRIMARY.to_owned(),
+        };
         // A missing `auto-failover` is a cause wherever its start is the right advice.
         let is_decided = |code| {
             code == Code::NoAutoFailover
@@ -36,8 +41,7 @@ impl Status {
             let is_same = |cause: &Problem| (&cause.code, &cause.text) == (&own.code, &own.text);
             !causes.iter().any(is_same)
         });
-        [outage.unwrap_or_default(), self.own_texts().1]
-            .map(str::to_owned)
+        [outage, self.own_texts().1.to_owned()]
             .into_iter()
             .chain(findings.map(Problem::to_string))
             .filter(|text| !text.is_empty())

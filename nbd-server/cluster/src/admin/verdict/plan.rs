@@ -98,13 +98,14 @@ pub(super) fn promotion(cluster: &ClusterView<'_>, choice: Choice<'_>) -> Option
     let (config, host) = (cluster.config, choice.host);
     let cause = |text| Problem::cause(Code::NoPrimary, None, Urgency::First, text);
     let promote = |text| {
-        let lost = mounts::lost(cluster).map(|last| last.devices.into_iter().map(|d| d.elsewhere));
+        let lost = mounts::lost(cluster).map_or(Vec::new(), |last| last.devices);
+        // A role that was taken by hand would outlast the unmount, and stop the next move.
+        let is_needed = lost.first().is_none_or(|device| !device.promotes);
+        let mounts = (!lost.is_empty())
+            .then(|| mounts::mount_on(host, lost.into_iter().map(|d| d.elsewhere)));
         cause("no node is Primary")
-            .with([repairs::promote(config, host, text)])
-            .with(
-                lost.into_iter()
-                    .flat_map(|lines| mounts::mount_on(host, lines)),
-            )
+            .with(is_needed.then(|| repairs::promote(config, host, text)))
+            .with(mounts.into_iter().flatten())
     };
     Some(match choice.way {
         Way::Serves => return None,

@@ -284,7 +284,7 @@ pub fn not_joined(pair: Pair<'_>) -> Result<Option<Problem>, Unknown> {
 }
 
 /// Finds an active host without the service that the standby is set up for.
-fn bypassed(pair: Pair<'_>) -> Result<Option<Problem>, Unknown> {
+pub fn bypassed(pair: Pair<'_>) -> Result<Option<Problem>, Unknown> {
     let ((ours, theirs), active) = (pair.get(&CONFIG_FILE)?, pair.names().0);
     let (own, other) = pair.get(&LOADED)?;
     // Otherwise the standby has missed a revert, which has its own cause.

@@ -60,6 +60,7 @@ pub(super) fn dead(host: &str, of: Use) -> Problem {
         remove: "remove".into(),
         restore: "restore".into(),
         elsewhere: "mount".into(),
+        promotes: false,
     }));
     finding
 }
@@ -186,6 +187,29 @@ fn after_a_clean_unmount_the_step_is_the_mount_of_fstab() {
     let facts = scene.report("c").facts.get_or_insert_default();
     facts.set(&FSTAB, Ok(vec!["/srv/pbx".into(), "/srv/a b".into()]));
     assert_eq!(scene.commands(), ["c# mount /srv/pbx && mount '/srv/a b'"]);
+    let notices = scene.report("c");
+    notices.diagnosis.as_mut().unwrap().lacks_primary = true;
+    let notice =
+        "nobody serves: no node is Primary; run mount /srv/pbx on the host that is to serve";
+    assert_eq!(notices.notices_beside(&[]), [notice]);
+}
+
+#[test]
+fn a_lost_mount_of_the_helper_needs_no_promotion_by_hand() {
+    let mut scene = Scene::new("abc");
+    demote(&mut scene);
+    scene.kill("a");
+    let mut device = *dead("a", Use::Attach).remount.unwrap();
+    device.promotes = true;
+    let last = LastMounts {
+        host: "a".into(),
+        epoch: scene.report("b").epoch,
+        started_ms: None,
+        devices: vec![device],
+    };
+    let facts = scene.report("b").facts.get_or_insert_default();
+    facts.set(&LAST_MOUNTS, Ok(Some(last)));
+    assert_eq!(scene.commands()[0], "c# mount");
 }
 
 #[test]
