@@ -15,6 +15,8 @@ const C: usize = 2;
 /// runs the same verb. The unit tests of `tools` check that these examples parse.
 const RUN_ELSEWHERE: &[(&str, &str)] = &[
     ("replctl init ", "init"),
+    ("replctl certs metrics ", "monitoring"),
+    ("replctl status --nagios", "monitoring"),
     ("replctl attach ", "kernel"),
     ("replctl detach ", "kernel"),
     ("replctl backup", "backup"),

@@ -177,7 +177,7 @@ pub(crate) fn a_copy_that_would_fill_its_target_needs_a_confirmation_of_its_own(
     fill(&disk);
     let text = run(&scene, A, "replace pbx-c --confirm pbx-c", exit::USAGE);
     assert_names_only_c(&text, FULL);
-    assert!(text.contains("--confirm pbx;"), "{text}");
+    assert!(text.trim_end().ends_with("--confirm pbx"), "{text}");
     let text = run(&scene, C, "invalidate --confirm pbx", exit::USAGE);
     assert!(
         text.contains(FULL) && text.contains("--confirm pbx-c;"),

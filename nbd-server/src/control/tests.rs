@@ -295,7 +295,7 @@ fn status_names_the_disk_that_is_at_fault_and_the_remedy() {
     assert_eq!(health, Health::Degraded);
     assert_eq!(
         reason,
-        "/dev/vg0/s: reading failed; let a cluster manager move the service, or else promote another node, mend or replace that device, then restart repld"
+        "/dev/vg0/s: reading failed; let a cluster manager move the service, or else promote another node, mend or replace that device; restart repld: run systemctl restart repld@pbx"
     );
     // A write failed, and the node has stopped serving.
     let (health, reason) = told(|snapshot| {
@@ -308,7 +308,7 @@ fn status_names_the_disk_that_is_at_fault_and_the_remedy() {
     assert_eq!(health, Health::Down);
     assert_eq!(
         reason,
-        "a store can not be written: /dev/vg0/s: reading failed; mend or replace that device, then restart repld"
+        "a store can not be written: /dev/vg0/s: reading failed; mend or replace that device; restart repld: run systemctl restart repld@pbx"
     );
 }
 

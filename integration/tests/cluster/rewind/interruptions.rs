@@ -173,7 +173,10 @@ fn a_new_primary_finishes_as_advised_and_the_old_file_is_never_applied() {
             .contains("unfinished rewind")
     );
     await_report(&mut scene, C, "it names the host", |r| {
-        r.health_reason.contains("--abandon on pbx-b")
+        let mut steps = r.findings.iter().flat_map(|finding| &finding.advice);
+        steps.any(|step| {
+            step.host == "pbx-b" && step.command.iter().any(|c| c.contains("--abandon"))
+        })
     });
 
     await_can_finish(&mut scene, B, true);

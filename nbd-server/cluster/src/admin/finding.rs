@@ -90,7 +90,7 @@ impl From<Finding> for Problem {
 /// Returns as many whole steps as fit into a text, because a part of a command may do harm.
 fn short_remedy(problem: &Problem) -> String {
     let mut bytes = 0;
-    let fitting = problem.clauses().take_while(|clause| {
+    let fitting = problem.clauses(true).take_while(|clause| {
         bytes += clause.len() + 2;
         bytes <= TEXT_BYTES_MAX + 2
     });
@@ -123,6 +123,9 @@ impl Status {
         let mut findings = Vec::from_iter(findings.iter().map(Problem::bounded));
         findings.sort_by_key(|finding| std::cmp::Reverse(rank(finding.severity.health())));
         findings.truncate(FINDINGS_MAX);
+        findings
+            .iter_mut()
+            .for_each(|it| it.node = Some(status.node.clone()));
         limit_advice(&mut findings);
         let (mut reasons, mut notices) = (Vec::new(), Vec::new());
         if let Some(diagnosis) = &mut status.diagnosis {
@@ -280,9 +283,7 @@ mod tests {
     }
 
     fn finding(severity: Severity, text: &str) -> Problem {
-        Problem::new(Code::DiskFull, severity, text)
-            .on("a")
-            .fix("type this")
+        Problem::new(Code::DiskFull, severity, text).fix("type this")
     }
 
     fn sent(problem: &Problem) -> serde_json::Value {

@@ -198,10 +198,12 @@ impl Problem {
     }
 
     /// Returns a clause for each step that loses nothing. Only a screen shows the other steps.
-    pub(super) fn clauses(&self) -> impl Iterator<Item = String> {
+    /// A command names its host, unless the reader `knows_node` and the step is for that node.
+    pub(super) fn clauses(&self, knows_node: bool) -> impl Iterator<Item = String> {
         let harmless = self.advice.iter().filter(|step| step.loses.is_none());
-        harmless.map(|step| {
-            let is_here = step.host.is_empty() || Some(&step.host) == self.node.as_ref();
+        harmless.map(move |step| {
+            let is_own = self.is_of(&step.host) && (knows_node || step.command.is_none());
+            let is_here = step.host.is_empty() || is_own;
             let host = (!is_here).then(|| format!("on {}, ", step.host));
             let command = step.command.as_ref().map(|line| format!(": run {line}"));
             String::from_iter(
@@ -215,7 +217,7 @@ impl Problem {
     /// Returns the steps that lose nothing as one text.
     #[must_use]
     pub fn remedy(&self) -> String {
-        Vec::from_iter(self.clauses()).join("; ")
+        Vec::from_iter(self.clauses(false)).join("; ")
     }
 }
 

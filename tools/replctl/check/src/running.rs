@@ -134,6 +134,7 @@ mod tests {
             (Code::Stopping, Severity::Notice),
         ];
         let findings = findings.map(|(code, severity)| Problem::new(code, severity, code.name()));
+        repld.change(|r| r.diagnosis = Some(Diagnosis::default()));
         repld.change(|r| *r = Status::merge(r.clone(), findings.into()));
         for (earlier, fails) in [
             (Problem::warning(Code::LittleSpace, ""), false),

@@ -110,7 +110,7 @@ mod tests {
     fn a_script_gets_each_item_on_one_line_in_the_order_of_the_checks() {
         assert_eq!(
             for_scripts(&items()[..2]),
-            "WARN  update    old: run a && b [update-step]\nok    store     db\n"
+            "WARN  update    old; renew it: run a && b [update-step]\nok    store     db\n"
         );
     }
 
@@ -122,7 +122,7 @@ a FAILS the check.
 ok    store
 
 1 failure and 1 warning:
-WARN  update    old [update-step]
+WARN  update    old: renew it [update-step]
     a && b
 FAIL  peer      c [unreachable]
   what to do: replctl explain update-step unreachable

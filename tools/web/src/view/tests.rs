@@ -357,9 +357,9 @@ fn no_card_advises_a_promotion_beside_the_verdict() {
     let infos = ["pbx-a", "pbx-b", "pbx-c"].map(|node| {
         answer(node, Role::Secondary, |status| {
             status.primary = None;
-            status.notice = "nobody serves: no node is Primary; run replctl promote on the node \
-                             that is to serve; another notice"
-                .into();
+            status.notice = "another notice".into();
+            status.diagnosis.get_or_insert_default().lacks_primary = true;
+            *status = repl_cluster::admin::Status::merge(status.clone(), Vec::new());
         })
     });
     let parts = parts(&three_nodes(), &infos, None);

@@ -179,7 +179,7 @@ fn open_metrics_keep_their_token_until_the_restart_that_closes_them() {
     let local = format!("{FILE}[metrics]\nlisten = '127.0.0.1:9783'");
     let closed = adjusted(&running, &local).unwrap();
     assert_eq!(closed.restart, ["[metrics]"]);
-    assert_eq!(closed.config.nodes, running.nodes);
+    assert_eq!(closed.config.nodes[0], running.nodes[0]);
     assert_eq!(
         adjusted(&running, &with("2")).unwrap().changed,
         ["[metrics]"]

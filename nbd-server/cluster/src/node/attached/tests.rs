@@ -374,7 +374,7 @@ fn an_unused_plain_device_is_a_notice_and_returns_through_its_unit() {
     assert_eq!(host.finding().severity, Severity::Degraded);
     host.write("proc/self/mountinfo", "");
     assert_eq!(host.finding().severity, Severity::Notice);
-    let commands = "run: replctl detach /dev/nbd0 && systemctl stop nbd@nbd0 && systemctl start \
+    let commands = "run replctl detach /dev/nbd0 && systemctl stop nbd@nbd0 && systemctl start \
                     repld@pbx && replctl --node node-a promote && systemctl start nbd@nbd0";
     assert!(host.finding().remedy().ends_with(commands));
 }

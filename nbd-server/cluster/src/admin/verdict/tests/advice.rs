@@ -145,11 +145,9 @@ fn promote_is_advised_only_where_it_succeeds_and_nothing_else_does_it() {
 }
 
 #[test]
-fn the_texts_of_a_node_without_codes_are_shown() {
+fn a_fault_without_a_code_is_shown_in_the_words_of_its_node() {
     let mut scene = Scene::new("abc");
-    scene.report("b").diagnosis = None;
-    let status = scene.report("b");
-    (status.health, status.health_reason) = (Health::Degraded, "worn; replace it".into());
+    scene.ails("b", Health::Degraded, Ailment::Other, "worn; replace it");
     scene.finds("b", fault(Code::DiskFull));
     let causes = scene.verdict().causes;
     assert_eq!(causes[0].text, "b reports: worn; replace it");

@@ -198,18 +198,17 @@ fn after_a_clean_unmount_the_step_is_the_mount_of_fstab() {
 fn a_lost_mount_of_the_helper_needs_no_promotion_by_hand() {
     let mut scene = Scene::new("abc");
     demote(&mut scene);
-    scene.kill("a");
     let mut device = *dead("a", Use::Attach).remount.unwrap();
     device.promotes = true;
     let last = LastMounts {
         host: "a".into(),
         epoch: scene.report("b").epoch,
-        started_ms: None,
+        started_ms: Some(1),
         devices: vec![device],
     };
     let facts = scene.report("b").facts.get_or_insert_default();
     facts.set(&LAST_MOUNTS, Ok(Some(last)));
-    assert_eq!(scene.commands()[0], "c# mount");
+    assert_eq!(scene.commands(), ["a# mount"]);
 }
 
 #[test]

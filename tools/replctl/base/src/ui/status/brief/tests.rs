@@ -107,7 +107,7 @@ fn any_number_of_long_causes_fits_the_screen() {
         .map(|line| line.len().div_ceil(COLUMNS).max(1))
         .sum();
     assert!(height <= LINES_MAX, "{text}");
-    assert_contains(&text, &["on pbx-a: act", MORE]);
+    assert_contains(&text, &["on pbx-c: act", MORE]);
 }
 
 #[test]
