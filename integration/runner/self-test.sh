@@ -120,7 +120,7 @@ undeclared() {
     local files package program
     # Every Debian has the first two lines. The third has the build's tools, and one that Debian lacks.
     local known='apt apt-get awk cmp dpkg-deb sha256sum shred'
-    known+=' blkdiscard blkid fallocate findmnt flock fsfreeze fstrim nsenter runuser setpriv taskset unshare wipefs'
+    known+=' blkdiscard blkid fallocate findmnt flock fsfreeze fstrim nsenter runuser script setpriv taskset unshare wipefs'
     known+=' cargo cc git rustc micromamba'
     for package in ${packages_of[$1]:-}; do known+=" ${files_of[$package]}"; done
     mapfile -t files < <(compgen -G "${script_of[$1]%.sh}/*.sh")

@@ -252,11 +252,11 @@ wait_for 10 "status --all names the dead mount" names_it pbx-b status --all
 wait_for 10 "check names the dead mount" names_it pbx-a check
 # The advice omits the promotion once repld has refreshed its findings.
 advice() {
-    commands=$(ctl pbx-a status --json | grep -o 'then run: [^";]*' | head -n 1)
+    commands=$(ctl pbx-a status --json | grep -o 'unmount it: run [^";]*' | head -n 1)
     [[ $commands = *attach* && $commands != *promote* ]]
 }
 wait_for 10 "the advice fits a Primary" advice
-PATH=$bin:$PATH bash -c "${commands#then run: }" || die "the advice fails: $commands"
+PATH=$bin:$PATH bash -c "${commands#unmount it: run }" || die "the advice fails: $commands"
 [ "$(cat "$T/files/text")" = text ] || die "the file is not there"
 wait_for 10 "the finding is gone" eval '! names_it pbx-a status'
 say "a dead mount is named, with commands that bring it back"

@@ -121,12 +121,6 @@ nbdcopy 'nbd+unix:///data?socket=/run/pbx-a/nbd.sock' - | sleep infinity &
 other=$!
 has_clients() { answers pbx-a && grep -q '^  clients: detach' /run/status; }
 within 20 has_clients
-# Without the admin socket there is no lease, so attach must warn about that client.
-must mkdir /run/alone
-must ln /run/pbx-a/nbd.sock /run/alone/nbd.sock
-does 0 pbx-a attach --socket /run/alone/nbd.sock data /dev/nbd0
-expect_text "other clients are connected to data"
-does 0 pbx-a detach /dev/nbd0
 does 0 pbx-a attach data /dev/nbd0
 [ -e /run/replicator-attached/dev-nbd0/holder ] || fail "the device has no holder"
 kill $other

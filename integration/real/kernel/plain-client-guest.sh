@@ -162,7 +162,7 @@ say "the first command frees a program whose write was in flight"
 must systemctl stop repld@pbx
 ! replctl status || fail "status succeeds without repld"
 found=$(replctl check | tee -a /dev/stderr | grep -o 'replctl detach --force .* /srv/pbx') || fail "check misses the mount"
-run pbx-a "${found%%;*} && ${found#*then run: }"
+run pbx-a "${found%%;*} && ${found#*unmount it: run }"
 must writes again
 say "check names the mount while repld is stopped"
 

@@ -180,7 +180,7 @@ pub(crate) fn a_copy_that_would_fill_its_target_needs_a_confirmation_of_its_own(
     assert!(text.trim_end().ends_with("--confirm pbx"), "{text}");
     let text = run(&scene, C, "invalidate --confirm pbx", exit::USAGE);
     assert!(
-        text.contains(FULL) && text.contains("--confirm pbx-c;"),
+        text.contains(FULL) && text.trim_end().ends_with("--confirm pbx-c"),
         "{text}"
     );
     empty(&disk);

@@ -15,7 +15,9 @@ fn a_finding_reaches_other_hosts_until_it_is_cleared_or_expires() {
     let config = config(&dir, 2);
     let daemon = Daemon::start(&config, 0);
     let (a, b) = (&config.nodes[0], &config.nodes[1]);
-    let found = [Problem::warning(Code::DiskFull, "x fails on a").fix("fix x")];
+    let found = [Problem::warning(Code::DiskFull, "x fails on a")
+        .on("a")
+        .fix("fix x")];
     set_findings(a, "test", &found, None).unwrap();
 
     let mut remote = Client::connect_remote(&config, b, a).unwrap();

@@ -289,7 +289,7 @@ fn a_change_that_cannot_be_made_is_refused_before_any_node_is_asked() {
         error.to_string()
     }
     assert!(refusal(Node::follower(), false, GROW).contains("b is Primary"));
-    assert!(refusal(Node::primary(), true, GROW).contains("resume-io"));
+    assert!(refusal(Node::primary(), true, GROW).contains("writes are held"));
     assert!(refusal(Node::primary(), false, |v| v.without("x")).contains("no such volume"));
 
     let mut node = Node::primary();

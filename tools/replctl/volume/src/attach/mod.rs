@@ -327,9 +327,6 @@ pub fn attach(config: &Path, node: Option<String>, args: &AttachArgs) -> Result<
             else {
                 rollback.commit();
                 name.inspect(|name| name::give(name, &device));
-                if !state.lease().exists() {
-                    warn_of_other_clients(&request, clients);
-                }
                 if is_bare(&args.device) && !kernel::is_nbd(&device) {
                     eprintln!("replctl: the device is the link {}", device.display());
                 }
@@ -390,21 +387,6 @@ fn warn_of_other_block_size(device: &Path, requested_bytes: u32) {
         eprintln!(
             "replctl: warning: {shown} keeps its block size of {bytes}: to change it, run replctl \
              detach {shown} first"
-        );
-    }
-}
-
-/// Warns if other clients, such as a backup being restored, may be the volume's writer. Only a
-/// device without a write lease can be attached beside one.
-fn warn_of_other_clients(request: &AttachRequest<'_>, clients: Option<u32>) {
-    // The device's own connection is counted now.
-    let is_alone = || server::clients(request.socket, request.volume) == Some(1);
-    if !request.read_only && clients > Some(0) && !is_alone() {
-        eprintln!(
-            "replctl: other clients are connected to {}: if one of them writes first, {} cannot \
-             write; replctl status --verbose names the writer",
-            request.volume,
-            request.device.display()
         );
     }
 }

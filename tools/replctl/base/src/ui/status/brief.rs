@@ -143,7 +143,13 @@ fn verdict_and_causes(resource: &str, verdict: &Judgement, colour: bool) -> (Pag
             "\n"
         };
         let first_step = steps(cause.advice.first(), colour);
-        if page.add(&format!("{gap}{}{first_step}", title(&cause))) {
+        let is_in_headline = is_first && cause.text == verdict.outlook;
+        let title = if is_in_headline {
+            String::new()
+        } else {
+            title(&cause)
+        };
+        if page.add(&format!("{gap}{title}{first_step}")) {
             let later = cause.advice.iter().skip(1);
             let count = later
                 .take_while(|step| page.add(&steps([*step], colour)))

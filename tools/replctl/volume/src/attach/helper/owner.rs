@@ -7,9 +7,8 @@ use std::time::Duration;
 use repl_base::Failure;
 use repl_base::nodes::queries::ask_all;
 use repl_base::system::processes;
-use repl_cluster::admin::{SilenceKind, WriteLeaseStatus};
+use repl_cluster::admin::{Role, SilenceKind, WriteLeaseStatus};
 use repl_cluster::config::{Config, Node};
-use repl_cluster::manager::admin::service::Phase;
 
 /// How long a host may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -17,7 +16,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// What is known of the host that has a volume's write lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Owner {
-    RunsService,
     UsesVolume,
     HasLeftVolume,
     /// The host runs, but its `repld` does not tell.
@@ -29,6 +27,13 @@ enum Owner {
 /// Refuses if another host has a volume of this disk in use, or may have.
 pub(super) fn refuse_other(config: &Config, me: &Node) -> Result<(), Failure> {
     let replies = ask_all(config, me);
+    let mut primaries = replies.iter().flatten().filter(|r| r.role == Role::Primary);
+    if let Some(active) = primaries.find(|report| report.phase().is_some()) {
+        bail!(
+            "{} has the disk for the protected service: see replctl status --all",
+            active.node
+        );
+    }
     let leases = replies.iter().flatten().flat_map(|r| &r.write_leases);
     let hosts = config.nodes.iter().zip(&replies);
     for (host, reply) in hosts.filter(|(host, _)| host.name != me.name) {
@@ -41,11 +46,7 @@ pub(super) fn refuse_other(config: &Config, me: &Node) -> Result<(), Failure> {
             let facts = report.facts.as_ref();
             facts.and_then(|facts| facts.used_volumes().ok())
         });
-        let phase = reply.as_ref().ok().and_then(|r| r.service.as_ref()?.phase);
         let (owner, volume) = match &used {
-            _ if phase.is_some_and(|phase| phase != Phase::Stopped) => {
-                (Owner::RunsService, &lease.volume)
-            }
             Ok(Some(volumes)) => match volumes.first() {
                 Some(volume) => (Owner::UsesVolume, volume),
                 None => (Owner::HasLeftVolume, &lease.volume),
@@ -90,9 +91,6 @@ fn is_run_by_systemd() -> bool {
 fn refusal(owner: Owner, host: &str, volume: &str, is_automatic: bool) -> Option<String> {
     let take = "To take the volume anyway, run replctl promote first";
     match owner {
-        Owner::RunsService => Some(format!(
-            "{host} runs the protected service on {volume}: see replctl status --all"
-        )),
         Owner::UsesVolume => Some(format!(
             "{host} has {volume} in use: unmount it there first"
         )),
@@ -131,7 +129,6 @@ mod tests {
     #[test]
     fn only_an_admin_takes_the_volume_of_a_host_that_is_away() {
         for (owner, by_admin, by_unit) in [
-            (Owner::RunsService, false, false),
             (Owner::UsesVolume, false, false),
             (Owner::Unknown, false, false),
             (Owner::Away, true, false),

@@ -93,6 +93,21 @@ fn the_effect_comes_first_and_then_the_first_fault_that_has_a_step() {
 }
 
 #[test]
+fn a_cause_that_the_first_line_has_is_not_repeated() {
+    let text = screen(|reports| {
+        for status in reports {
+            (status.role, status.primary) = (Role::Secondary, None);
+            status.peers[0].role = Role::Secondary;
+        }
+    });
+    assert_eq!(text.matches("no node is Primary").count(), 1, "{text}");
+    assert!(
+        text.lines().nth(1).unwrap().starts_with("  on pbx-"),
+        "{text}"
+    );
+}
+
+#[test]
 fn any_number_of_long_causes_fits_the_screen() {
     let text = screen(|reports| {
         for (report, codes) in reports.iter_mut().zip(Code::ALL[23..].chunks(12)) {
