@@ -158,6 +158,13 @@ impl Status {
         self.facts.as_ref()?.get(topic).ok()
     }
 
+    /// Whether `protect --revert` has run on the node's host, as far as its facts tell.
+    #[must_use]
+    pub fn has_reverted(&self) -> bool {
+        let file = self.fact(&super::facts::topics::CONFIG_FILE);
+        file.is_some_and(|file| file.reverted_at.is_some())
+    }
+
     /// The state of the service on the node's host. `None` if no `auto-failover` reports there.
     pub fn phase(&self) -> Option<Phase> {
         self.service.as_ref()?.phase

@@ -69,7 +69,9 @@ fn pace(config: &Config, me: &Node, own: &Status, peer: &Node) -> Option<Pace> {
             .peers
             .iter()
             .any(|other| other.name != peer.name && own.reaches(&other.name));
-        let is_compared = config.service.is_some() || me.backup().is_some();
+        // Other hosts may still be protected, and wait for the disk.
+        let may_be_in_the_way = || own.role == Role::Primary && own.has_reverted();
+        let is_compared = config.service.is_some() || me.backup().is_some() || may_be_in_the_way();
         has_sibling && own.primary.as_ref() == Some(&peer.name)
             || is_compared && [me.role, peer.role] == [NodeRole::Data; 2]
             || super::closed::silent(own, peer).next().is_some()

@@ -106,7 +106,7 @@ fn warn_of_mounts(config: &Config, node: &Node) -> bool {
         return false;
     }
     let sequel = match judge(config, &ask_all(config, node)).has_auto_failover {
-        true => "another host then starts the protected service",
+        true => "the disk is then free for the protected service",
         false => {
             "nobody takes over: to move it, unmount it here, run replctl demote, and mount it on \
              another host"

@@ -1,7 +1,7 @@
 //! The reasons to refuse a move before anything is stopped.
 
 use repl_base::Failure;
-use repl_cluster::admin::{AdminError, Code, Connection, ExitCode};
+use repl_cluster::admin::{AdminError, Connection, ExitCode};
 use repl_cluster::config::{Config, Node, NodeRole};
 use repl_cluster::node::pacemaker;
 
@@ -127,8 +127,9 @@ pub(super) fn runs_auto_failover(config: &Config, node: &NodeAnswer) -> Result<(
     let remedy = match config.service {
         // That command also starts auto-failover on a host that has the section already.
         Some(_) if node.status.primary.as_deref() != Some(name) => "replctl protect".to_owned(),
-        _ if node.status.has(Code::Unprotected) => "replctl status --all".to_owned(),
-        _ => format!("systemctl restart replicator-failover@{resource}"),
+        // That host may not be set up for the service.
+        Some(_) => "replctl status --all".to_owned(),
+        None => format!("systemctl restart replicator-failover@{resource}"),
     };
     let text = format!("auto-failover is not running on {name}; on {name} run {remedy}");
     refuse(ExitCode::Failed, text)
