@@ -158,11 +158,11 @@ impl Status {
         self.facts.as_ref()?.get(topic).ok()
     }
 
-    /// Whether `protect --revert` has run on the node's host, as far as its facts tell.
+    /// Whether `protect` has ever run on the node's host, as far as its facts tell.
     #[must_use]
-    pub fn has_reverted(&self) -> bool {
+    pub fn has_run_protect(&self) -> bool {
         let file = self.fact(&super::facts::topics::CONFIG_FILE);
-        file.is_some_and(|file| file.reverted_at.is_some())
+        file.is_some_and(|file| file.has_record)
     }
 
     /// The state of the service on the node's host. `None` if no `auto-failover` reports there.

@@ -70,7 +70,7 @@ fn pace(config: &Config, me: &Node, own: &Status, peer: &Node) -> Option<Pace> {
             .iter()
             .any(|other| other.name != peer.name && own.reaches(&other.name));
         // Other hosts may still be protected, and wait for the disk.
-        let may_be_in_the_way = || own.role == Role::Primary && own.has_reverted();
+        let may_be_in_the_way = || own.role == Role::Primary && own.has_run_protect();
         let is_compared = config.service.is_some() || me.backup().is_some() || may_be_in_the_way();
         has_sibling && own.primary.as_ref() == Some(&peer.name)
             || is_compared && [me.role, peer.role] == [NodeRole::Data; 2]
