@@ -131,7 +131,7 @@ pub(super) fn refuse_other_switch(migration: &Migration<'_>) -> Result<(), Failu
 pub(super) fn check_drbd(migration: &Migration<'_>, may_be_primary: bool) -> Result<(), Failure> {
     let state = State::of_running(migration.name())?;
     if let Some(why) = state.obstacle(&migration.resource, may_be_primary) {
-        return Err(Failure::Failed(why));
+        return Err(Failure::Failed(why.to_string()));
     }
     for (volume, (_, disk)) in std::iter::zip(&migration.config.volumes, &migration.volumes) {
         let bytes = state.bytes(disk.number)?;

@@ -202,7 +202,7 @@ pub(super) fn check_idle(
             eprintln!("replctl: warning: {why}");
             Ok(())
         }
-        Some(why) => Err(Failure::Failed(why)),
+        Some(why) => Err(Failure::Failed(why.to_string())),
         None => Ok(()),
     }
 }

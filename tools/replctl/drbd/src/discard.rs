@@ -10,6 +10,7 @@ use repl_base::procedure::refused;
 use repl_base::system::drbd::Peer;
 use repl_base::system::programs::{UNLIMITED, poll, within};
 use repl_base::ui::output::print;
+use repl_cluster::admin::{Code, Problem};
 use repl_cluster::node::migration::Step;
 
 use super::metadata::{self, Generations};
@@ -68,21 +69,26 @@ pub(super) fn discard(
 }
 
 /// Returns why a discard in this state would replace nothing, or the wrong copy.
-fn obstacle(state: &State, resource: &Resource, me: &str) -> Option<String> {
+fn obstacle(state: &State, resource: &Resource, me: &str) -> Option<Problem> {
+    let refusal = |text: &str| Problem::failure(Code::DrbdMove, text);
     if state.is_primary() {
-        return Some(format!(
-            "DRBD is Primary on {me}: run this on the host whose copy is to be replaced"
-        ));
+        let problem = refusal(&format!("DRBD is Primary on {me}"));
+        return Some(problem.fix("run this on the host whose copy is to be replaced"));
     }
     if state.is_synced(resource) {
-        return Some("all copies of DRBD are UpToDate, so there is nothing to replace".to_owned());
+        return Some(refusal(
+            "all copies of DRBD are UpToDate, so there is nothing to replace",
+        ));
     }
     let primary = state.primary_peer().filter(|_| state.is_up_to_date())?;
-    Some(format!(
-        "{me} has the same data as DRBD's Primary {primary}, so there is nothing to replace. To lose \
-         the writes of both, first stop the service, unmount, and run `drbdadm down {}` on {primary}",
+    let text = format!(
+        "{me} has the same data as DRBD's Primary {primary}, so there is nothing to replace"
+    );
+    Some(refusal(&text).fix(format!(
+        "to lose the writes of both, first stop the service, unmount, and run `drbdadm down {}` \
+         on {primary}",
         resource.name
-    ))
+    )))
 }
 
 fn check(
@@ -92,7 +98,7 @@ fn check(
 ) -> Result<(), Failure> {
     let me = &migration.node.name;
     if let Some(why) = state.and_then(|state| obstacle(state, &migration.resource, me)) {
-        return Err(Failure::Failed(why));
+        return Err(Failure::Failed(why.to_string()));
     }
     service::refuse_attached(migration)?;
     if let Some(primary) = migration.other_primary() {
@@ -243,6 +249,7 @@ mod tests {
                     &resource_of(hosts),
                     "pbx-b",
                 )
+                .map(|why| why.to_string())
             };
             let same = why("Secondary:UpToDate a:StandAlone c:Primary:UpToDate").unwrap();
             assert!(same.ends_with("`drbdadm down r0` on pbx-c"), "{same}");

@@ -36,6 +36,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use repl_base::Failure;
 use repl_base::system::drbd::{Disk, Resource, State};
+use repl_cluster::admin::Problem;
 use repl_cluster::config::{Config, Node, NodeRole};
 
 use self::migration::Migration;
@@ -237,7 +238,9 @@ pub fn prepare(node: &Node, resource: &str) -> Result<(bool, Vec<String>), Failu
         // The switch sees only the starters of its own host, and refuses if it cannot look.
         let found =
             Resource::read(resource).and_then(|resource| starters::on_host(&resource, node));
-        for obstacle in found.unwrap_or_else(|failure| vec![failure.line()]) {
+        for obstacle in found
+            .unwrap_or_else(|failure| vec![Problem::unchecked("what starts DRBD", failure.line())])
+        {
             eprintln!("replctl: warning: to do before the switch: {obstacle}");
         }
     }

@@ -9,6 +9,7 @@ use repl_base::system::paths::{entries_in, real};
 use repl_base::system::programs::{ANSWER, ask, ended};
 use repl_base::system::systemd::{self, Property};
 use repl_base::system::{blkid, processes};
+use repl_cluster::admin::{Code, Problem};
 use repl_volume::{attach, mount};
 use serde::Deserialize;
 
@@ -210,16 +211,17 @@ impl<'a> Sources<'a> {
 }
 
 /// Returns what would keep the devices of `side` busy after the recorded units have stopped.
-pub(super) fn obstacle(migration: &Migration<'_>, side: Side) -> Result<Option<String>, Failure> {
+pub(super) fn obstacle(migration: &Migration<'_>, side: Side) -> Result<Option<Problem>, Failure> {
+    let busy = |text, step| Some(Problem::failure(Code::DrbdMove, text).fix(step));
     for (_, device) in devices(migration, side) {
         let real = std::fs::canonicalize(&device).unwrap_or_default();
         let block = Path::new("/sys/class/block").join(real.file_name().unwrap_or_default());
         let mut holders = entries_in(block.join("holders"));
         if let Some(holder) = holders.next() {
-            return Ok(Some(format!(
-                "{device} is in use by {}: unmount and close that LVM, LUKS or RAID device first",
-                holder.file_name().display()
-            )));
+            return Ok(busy(
+                format!("{device} is in use by {}", holder.file_name().display()),
+                "unmount and close that LVM, LUKS or RAID device first",
+            ));
         }
     }
     let own = mounts(migration, side)?;
@@ -230,19 +232,15 @@ pub(super) fn obstacle(migration: &Migration<'_>, side: Side) -> Result<Option<S
         .position(|m| own.iter().any(|o| o.source == m.source));
     for mount in &all[first.unwrap_or(all.len())..] {
         if is_below(mount.target.as_ref()) && own.iter().all(|o| o.source != mount.source) {
-            return Ok(Some(format!(
-                "{} is mounted: unmount it first",
-                mount.target
-            )));
+            return Ok(busy(
+                format!("{} is mounted", mount.target),
+                "unmount it first",
+            ));
         }
     }
     let users = users(&is_below, &migration.record.service.units);
-    Ok((!users.is_empty()).then(|| {
-        format!(
-            "the file system is in use by {}: stop them, or name their units with --service",
-            users.join(", ")
-        )
-    }))
+    let text = format!("the file system is in use by {}", users.join(", "));
+    Ok(busy(text, "stop them, or name their units with --service").filter(|_| !users.is_empty()))
 }
 
 /// Describes the processes outside `units` that have a file or directory of the service open.

@@ -7,13 +7,14 @@
 pub(super) mod boot;
 pub(super) mod reactor;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use repl_base::Failure;
 use repl_base::system::paths::{below, paths_in, text_or_empty};
 use repl_base::system::systemd::{self, Property};
 use repl_base::system::tree::cannot;
+use repl_cluster::admin::{Code, Problem};
 use repl_cluster::config::Node;
 use repl_cluster::host::fstab;
 use repl_cluster::host::shell::quoted;
@@ -36,6 +37,7 @@ const AUTOMATIC: [&str; 3] = [
 ];
 /// The target that promotes DRBD, and to which drbd-reactor adds the service.
 const SERVICES: &str = "drbd-services@.target";
+const AT_BOOT: &str = "at boot, which would bypass repld or stop the boot";
 const SATELLITE: &str = "linstor-satellite.service";
 
 /// The questions to systemd.
@@ -99,6 +101,10 @@ fn instances(template: &str, resource: &str) -> Vec<String> {
     units
 }
 
+fn starter(text: String) -> Problem {
+    Problem::failure(Code::DrbdMove, text)
+}
+
 /// A host, as far as its starters depend on it.
 pub(super) struct Search<'a> {
     pub(super) root: &'a Path,
@@ -123,8 +129,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Describes each starter that the operator has to remove, with its remedy.
-    pub(super) fn obstacles(&self) -> Result<Vec<String>, Failure> {
+    /// Returns each starter that the operator has to remove.
+    pub(super) fn obstacles(&self) -> Result<Vec<Problem>, Failure> {
         let mut found = self.reactor()?;
         // Otherwise the units of drbd-reactor would all be named again.
         if found.is_empty() {
@@ -141,21 +147,21 @@ impl<'a> Search<'a> {
         text_or_empty(&file).map_err(cannot("read", &file))
     }
 
-    fn reactor(&self) -> Result<Vec<String>, Failure> {
+    fn reactor(&self) -> Result<Vec<Problem>, Failure> {
         let (name, mut found) = (self.resource, Vec::new());
         found.extend(reactor::promoter(self.root, name)?.map(|promoter| {
-            format!(
-                "drbd-reactor runs the service of {name}: on every host, last on DRBD's Primary, {}. \
-                 The service keeps running",
+            starter(format!("drbd-reactor runs the service of {name}")).fix(format!(
+                "on every host, last on DRBD's Primary, {}. The service keeps running",
                 promoter.removal()
-            )
+            ))
         }));
-        found.extend(reactor::removal_of_drop_ins(self.root, name)?.map(|command| {
-            format!(
-                "drbd-reactor's drop-ins make the service start DRBD: once its promoter is disabled, \
-                 run `{command}` on every host"
-            )
-        }));
+        found.extend(
+            reactor::removal_of_drop_ins(self.root, name)?.map(|command| {
+                starter("drbd-reactor's drop-ins make the service start DRBD".to_owned()).fix(
+                    format!("once its promoter is disabled, run `{command}` on every host"),
+                )
+            }),
+        );
         let target = instance(SERVICES, name);
         if found.is_empty() && self.units.is_active(&target)? {
             // Without its drop-ins the target has only DRBD's promotion, and the switch stops it.
@@ -164,19 +170,20 @@ impl<'a> Search<'a> {
                 &[Property::BindsTo, Property::Requires, Property::Wants],
             )?;
             if needed.is_empty() || !needed.iter().all(|unit| unit.starts_with("drbd")) {
-                found.push(format!(
-                    "{target} runs the service of {name}, for drbd-reactor or by itself. On every \
-                     host, remove the service's units from the files that `systemctl cat {}` shows, \
-                     and run `systemctl daemon-reload`",
+                let text =
+                    format!("{target} runs the service of {name}, for drbd-reactor or by itself");
+                found.push(starter(text).fix(format!(
+                    "on every host, remove the service's units from the files that `systemctl cat \
+                     {}` shows, and run `systemctl daemon-reload`",
                     quoted(&target)
-                ));
+                )));
             }
         }
         Ok(found)
     }
 
     /// Finds the units that promote DRBD, and those that would start it again as a dependency.
-    fn dependent_units(&self) -> Result<Vec<String>, Failure> {
+    fn dependent_units(&self) -> Result<Vec<Problem>, Failure> {
         let name = self.resource;
         let templates = [
             "drbd@.target",
@@ -196,16 +203,21 @@ impl<'a> Search<'a> {
         for template in &templates[1..4] {
             for unit in instances(template, name) {
                 if self.units.is_enabled(&unit)? {
-                    found.push(format!("{unit} starts DRBD at boot: {}", disable(&unit)));
+                    found.push(starter(format!("{unit} starts DRBD at boot")).fix(disable(&unit)));
                 }
             }
         }
         let lvchange = instance("drbd-lvchange@.service", name);
         if self.units.is_enabled(&lvchange)? {
-            found.push(format!(
-                "{lvchange} activates the disks only together with DRBD: let LVM activate them at boot, and {}",
-                disable(&lvchange)
-            ));
+            found.push(
+                starter(format!(
+                    "{lvchange} activates the disks only together with DRBD"
+                ))
+                .fix(format!(
+                    "let LVM activate them at boot, and {}",
+                    disable(&lvchange)
+                )),
+            );
         }
         let mut pairs = BTreeMap::new();
         for unit in &own {
@@ -235,27 +247,31 @@ impl<'a> Search<'a> {
             );
         }
         found.extend(pairs.into_iter().map(|(user, unit)| {
-            format!(
-                "{user} depends on {unit}, and would start DRBD again. On every host, remove that \
-                 dependency from the files that `systemctl cat {}` shows, and run `systemctl \
-                 daemon-reload`",
+            starter(format!(
+                "{user} depends on {unit}, and would start DRBD again"
+            ))
+            .fix(format!(
+                "on every host, remove that dependency from the files that `systemctl cat {}` \
+                 shows, and run `systemctl daemon-reload`",
                 quoted(&user)
-            )
+            ))
         }));
         Ok(found)
     }
 
     /// Finds LINSTOR and Heartbeat.
-    fn managers(&self) -> Result<Vec<String>, Failure> {
+    fn managers(&self) -> Result<Vec<Problem>, Failure> {
         let (name, mut found) = (self.resource, Vec::new());
         if !self
             .text(format!("/var/lib/linstor.d/{name}.res"))?
             .is_empty()
             && (self.units.is_active(SATELLITE)? || self.units.is_enabled(SATELLITE)?)
         {
-            found.push(format!(
-                "LINSTOR would set {name} up again: run `systemctl disable --now {SATELLITE}` on every host"
-            ));
+            found.push(
+                starter(format!("LINSTOR would set {name} up again")).fix(format!(
+                    "run `systemctl disable --now {SATELLITE}` on every host"
+                )),
+            );
         }
         let names_it =
             |word: &str| word == "drbddisk" || word.strip_prefix("drbddisk::") == Some(name);
@@ -264,8 +280,8 @@ impl<'a> Search<'a> {
             .flat_map(str::split_whitespace)
             .any(names_it)
         {
-            found.push(format!(
-                "Heartbeat promotes {name}: remove its line from /etc/ha.d/haresources on every host, and restart Heartbeat"
+            found.push(starter(format!("Heartbeat promotes {name}")).fix(
+                "remove its line from /etc/ha.d/haresources on every host, and restart Heartbeat",
             ));
         }
         Ok(found)
@@ -275,7 +291,7 @@ impl<'a> Search<'a> {
         self.sources.contains(source) || self.targets.iter().any(|target| Path::new(target) == dir)
     }
 
-    fn fstab(&self) -> Result<Vec<String>, Failure> {
+    fn fstab(&self) -> Result<Vec<Problem>, Failure> {
         let obstacle = |line: fstab::Line<'_>| {
             let (source, dir, options) = (line.source, line.point, line.options);
             let has = |name: &&str| {
@@ -288,22 +304,21 @@ impl<'a> Search<'a> {
                 None if has(&"noauto") => return None,
                 None => "add the option noauto to that line".to_owned(),
             };
-            self.is_ours(&unescape(source).to_string_lossy(), &unescape(dir)).then(|| {
-                format!(
-                    "/etc/fstab mounts {dir} at boot, which would bypass repld or stop the boot: \
-                     {remedy}, on every host"
-                )
-            })
+            self.is_ours(&unescape(source).to_string_lossy(), &unescape(dir))
+                .then(|| {
+                    starter(format!("/etc/fstab mounts {dir} {AT_BOOT}"))
+                        .fix(format!("{remedy}, on every host"))
+                })
         };
         Ok(fstab::lines(&self.text("/etc/fstab")?)
             .filter_map(obstacle)
             .collect())
     }
 
-    fn mount_units(&self) -> Result<Vec<String>, Failure> {
+    fn mount_units(&self) -> Result<Vec<Problem>, Failure> {
         let dirs = MOUNT_UNIT_DIRS.map(|dir| below(self.root, dir.as_ref()));
         let files = dirs.iter().flat_map(paths_in);
-        let mut found = BTreeSet::new();
+        let mut found = BTreeMap::new();
         for file in files.filter(|file| file.extension().is_some_and(|end| end == "mount")) {
             let text = text_or_empty(&file).map_err(cannot("read", &file))?;
             let value = |key| fstab::unit_value(&text, key).unwrap_or_default();
@@ -313,16 +328,13 @@ impl<'a> Search<'a> {
             let stem = file.file_stem().unwrap_or_default().display();
             for unit in ["mount", "automount"].map(|kind| format!("{stem}.{kind}")) {
                 if self.units.is_enabled(&unit)? {
-                    found.insert(format!(
-                        "{unit} mounts {} at boot, which would bypass repld or stop the boot: run \
-                         `systemctl disable {}` on every host",
-                        value("Where"),
-                        quoted(&unit)
-                    ));
+                    let problem = starter(format!("{unit} mounts {} {AT_BOOT}", value("Where")));
+                    let step = format!("run `systemctl disable {}` on every host", quoted(&unit));
+                    found.insert(unit, problem.fix(step));
                 }
             }
         }
-        Ok(Vec::from_iter(found))
+        Ok(Vec::from_iter(found.into_values()))
     }
 }
 
@@ -346,7 +358,9 @@ pub(super) fn refuse(migration: &Migration<'_>, service: &[String]) -> Result<()
     };
     match search.obstacles()? {
         found if found.is_empty() => Ok(()),
-        found => Err(Failure::Failed(found.join(". Also, "))),
+        found => Err(Failure::Failed(
+            Vec::from_iter(found.iter().map(Problem::to_string)).join(". Also, "),
+        )),
     }
 }
 
@@ -364,7 +378,7 @@ pub(super) fn stop_promotion(actions: &mut Actions, resource: &str) -> Result<()
 }
 
 /// Returns the obstacles on the host of `node`, which may be a witness.
-pub(super) fn on_host(resource: &Resource, node: &Node) -> Result<Vec<String>, Failure> {
+pub(super) fn on_host(resource: &Resource, node: &Node) -> Result<Vec<Problem>, Failure> {
     let sources = Sources::new(&resource.name, &resource.host(node)?.disks);
     Search::here(&resource.name, &sources).obstacles()
 }

@@ -184,7 +184,7 @@ fn a_disk_is_adopted_only_while_all_hosts_are_connected_secondary_and_up_to_date
             "another host is not UpToDate",
         ),
     ] {
-        let why = obstacle(&READY.replace(from, to)).unwrap_or_default();
+        let why = obstacle(&READY.replace(from, to)).unwrap().text;
         assert!(why.contains(words), "{to}: {why}");
     }
     assert_eq!(

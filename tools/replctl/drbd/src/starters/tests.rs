@@ -50,7 +50,7 @@ fn obstacles(files: &[(&str, &str)], units: &[&str]) -> Vec<String> {
         targets: vec!["/srv/pbx".into()],
         service: &["pbx.service".into()],
     };
-    search.obstacles().unwrap()
+    Vec::from_iter(search.obstacles().unwrap().iter().map(Problem::to_string))
 }
 
 /// Checks that there is one obstacle with these words, or none if they are empty.

@@ -40,8 +40,8 @@ pub(super) struct Facts<'a> {
     is_discarding: bool,
     /// The units that start DRBD at boot now, and those that did so before the move.
     boot_units: [Vec<String>; 2],
-    /// The other starters of DRBD on this host, each with its remedy.
-    starters: Vec<String>,
+    /// The other starters of DRBD on this host.
+    starters: Vec<Problem>,
 }
 
 impl<'a> Facts<'a> {
@@ -93,7 +93,7 @@ impl<'a> Facts<'a> {
                 before,
             ],
             starters: starters.map_or_else(Vec::new, |found| {
-                found.unwrap_or_else(|why| vec![why.line()])
+                found.unwrap_or_else(|why| vec![Problem::unchecked("what starts DRBD", why.line())])
             }),
             switched,
             resource,
@@ -263,7 +263,11 @@ impl<'a> Facts<'a> {
             }
             finding = self.progress.report(Severity::Degraded, &text, advice);
         } else {
-            let mut own = Vec::from_iter(self.starters.iter().map(|text| Advice::manual(me, text)));
+            let mut own = Vec::from_iter(
+                self.starters
+                    .iter()
+                    .map(|own| Advice::manual(me, own.to_string())),
+            );
             let down = self.drbdadm(me, "stop DRBD, so that the old copy is not served", "down");
             own.extend(self.state.is_some().then_some(down));
             let disable = boot::command("disable", &self.boot_units[0]);

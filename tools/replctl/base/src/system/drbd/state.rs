@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use repl_cluster::admin::{Code, Problem};
 use repl_cluster::config::BLOCK_BYTES;
 
 use crate::Failure;
@@ -184,29 +185,34 @@ impl State {
         })
     }
 
-    /// Returns why the disks may differ between the hosts, or may still change, and the remedy.
-    pub fn obstacle(&self, resource: &Resource, may_be_primary: bool) -> Option<String> {
+    /// Returns why the disks may differ between the hosts, or may still change.
+    pub fn obstacle(&self, resource: &Resource, may_be_primary: bool) -> Option<Problem> {
         let name = &resource.name;
-        if self.is_primary() && !may_be_primary {
-            return Some(format!(
-                "DRBD is Primary on this host: stop the service, unmount, and run `drbdadm \
-                 secondary {name}`"
-            ));
-        }
-        if self.has_primary_peer() {
-            return Some("DRBD is Primary on another host: run this there".to_owned());
-        }
-        if !self.is_connected(resource) {
-            return Some(format!(
-                "DRBD is not connected to all its hosts, so one may have newer data: run \
-                 `drbdadm adjust {name}` on each"
-            ));
-        }
         let wait = format!("wait until `drbdadm status {name}` shows UpToDate everywhere");
-        if let Some(state) = self.own_disks().find(|state| *state != "UpToDate") {
-            return Some(format!("DRBD's disk on this host is {state}: {wait}"));
-        }
-        let is_behind = !self.is_synced(resource);
-        is_behind.then(|| format!("DRBD's disk on another host is not UpToDate: {wait}"))
+        let (text, step) = if self.is_primary() && !may_be_primary {
+            let step = format!("stop the service, unmount, and run `drbdadm secondary {name}`");
+            ("DRBD is Primary on this host".to_owned(), step)
+        } else if self.has_primary_peer() {
+            (
+                "DRBD is Primary on another host".to_owned(),
+                "run this there".to_owned(),
+            )
+        } else if !self.is_connected(resource) {
+            let text = "DRBD is not connected to all its hosts, so one may have newer data";
+            (
+                text.to_owned(),
+                format!("run `drbdadm adjust {name}` on each"),
+            )
+        } else if let Some(state) = self.own_disks().find(|state| *state != "UpToDate") {
+            (format!("DRBD's disk on this host is {state}"), wait)
+        } else if !self.is_synced(resource) {
+            (
+                "DRBD's disk on another host is not UpToDate".to_owned(),
+                wait,
+            )
+        } else {
+            return None;
+        };
+        Some(Problem::failure(Code::DrbdMove, text).fix(step))
     }
 }

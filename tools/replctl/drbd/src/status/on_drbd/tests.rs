@@ -99,8 +99,13 @@ fn after_the_switch_a_host_is_told_to_stop_each_starter_of_its_old_copy() {
                 .progress
                 .report(Severity::Degraded, "switched", vec![finish]),
         );
-        (facts.boot_units[0], facts.starters) =
-            (vec!["drbd@r0.target".into()], vec!["drbd-reactor".into()]);
+        (facts.boot_units[0], facts.starters) = (
+            vec!["drbd@r0.target".into()],
+            vec![Problem::failure(
+                repl_cluster::admin::Code::DrbdMove,
+                "drbd-reactor",
+            )],
+        );
         let own = ["-", "drbdadm down r0", "systemctl disable drbd@r0.target"]
             .map(|step| format!("{}: {step}", &me[4..]));
         assert_shows(
