@@ -1,13 +1,11 @@
 # shellcheck shell=bash disable=SC2154,SC2016
-# A reverted host that mounts the disk keeps the protected service from starting, and says so.
+# An unprotected host that mounts the disk keeps the protected service from starting, and says so.
 spoils_site
 for n in "${names[@]}"; do
     run "$n" "printf '[Unit]\nRequiresMountsFor=/srv/pbx\n[Service]\nExecStart=/bin/sleep infinity\n' > /etc/systemd/system/records.service && systemctl daemon-reload"
 done
 run pbx-a "systemctl start records && replctl protect --yes --address none --unit records"
-for n in pbx-b pbx-c; do run $n "replctl protect --yes"; done
-wait_for 40 "the cluster is whole" is_ok
-run pbx-b "replctl protect --revert --yes"
+run pbx-c "replctl protect --yes"
 refused pbx-b "pbx-a has the disk for the protected service" "mount /srv/pbx"
 
 run pbx-a "replctl service stop"

@@ -158,11 +158,11 @@ impl Status {
         self.facts.as_ref()?.get(topic).ok()
     }
 
-    /// Whether `protect` has ever run on the node's host, as far as its facts tell.
+    /// Whether the facts show that the node's host is not set up for a `[service]`.
     #[must_use]
-    pub fn has_run_protect(&self) -> bool {
+    pub fn is_unprotected(&self) -> bool {
         let file = self.fact(&super::facts::topics::CONFIG_FILE);
-        file.is_some_and(|file| file.has_record)
+        file.is_some_and(|file| file.storage_digest.is_none())
     }
 
     /// The state of the service on the node's host. `None` if no `auto-failover` reports there.

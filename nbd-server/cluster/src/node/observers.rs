@@ -180,7 +180,6 @@ fn config_file(runs: &Config, node: &Node, parsed: &mut Memo<String, Parsed>) ->
         step: record.step,
         reverted_at: record.reverted_at,
         protected_in_epoch: record.protected_in_epoch,
-        has_record: protection::record_path(node).exists(),
     })
 }
 

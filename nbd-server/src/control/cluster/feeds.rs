@@ -1,7 +1,7 @@
 //! Decides which peers this node follows, and runs a thread for each.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
@@ -58,10 +58,18 @@ impl Drop for Feed {
 pub(super) struct Feeds {
     all: RefCell<BTreeMap<usize, Feed>>,
     arrived: Arc<Notify>,
+    /// The peers that this Primary has seen unprotected. Only beside a protected Primary can that change.
+    unprotected: RefCell<BTreeSet<usize>>,
 }
 
 /// Returns how to follow `peer`, unless no part of this node uses its replies.
-fn pace(config: &Config, me: &Node, own: &Status, peer: &Node) -> Option<Pace> {
+fn pace(
+    config: &Config,
+    me: &Node,
+    own: &Status,
+    peer: &Node,
+    may_be_protected: bool,
+) -> Option<Pace> {
     let is_needed = if peer.runs_repl_witness() {
         own.role == Role::Primary
     } else {
@@ -69,9 +77,9 @@ fn pace(config: &Config, me: &Node, own: &Status, peer: &Node) -> Option<Pace> {
             .peers
             .iter()
             .any(|other| other.name != peer.name && own.reaches(&other.name));
-        // Other hosts may still be protected, and wait for the disk.
-        let may_be_in_the_way = || own.role == Role::Primary && own.has_run_protect();
-        let is_compared = config.service.is_some() || me.backup().is_some() || may_be_in_the_way();
+        // A protected host waits for the disk that an unprotected Primary has.
+        let may_be_in_the_way = own.role == Role::Primary && may_be_protected;
+        let is_compared = config.service.is_some() || me.backup().is_some() || may_be_in_the_way;
         has_sibling && own.primary.as_ref() == Some(&peer.name)
             || is_compared && [me.role, peer.role] == [NodeRole::Data; 2]
             || super::closed::silent(own, peer).next().is_some()
@@ -91,13 +99,22 @@ impl Feeds {
     /// Starts and ends threads. A feed starts again when the replication link changes, because its
     /// own connection may then be dead too.
     pub(super) fn follow(&self, config: &Arc<Config>, me: usize, own: &Status) {
-        let mut before = self.all.take();
+        let (mut before, mut unprotected) = (self.all.take(), self.unprotected.borrow_mut());
         for index in config.peers_of(me) {
             let peer = &config.nodes[index];
-            let Some(pace) = pace(config, &config.nodes[me], own, peer) else {
+            let is_connected = own.reaches(&peer.name);
+            let latest = before.get(&index).and_then(Feed::latest);
+            let report = latest
+                .as_ref()
+                .and_then(|(_, reply)| (**reply).as_ref().ok());
+            let was_unprotected = unprotected.remove(&index);
+            let is_unprotected = report.map_or(was_unprotected, Status::is_unprotected);
+            unprotected.extend(
+                (is_unprotected && is_connected && own.role == Role::Primary).then_some(index),
+            );
+            let Some(pace) = pace(config, &config.nodes[me], own, peer, !is_unprotected) else {
                 continue;
             };
-            let is_connected = own.reaches(&peer.name);
             let feed = match before.remove(&index) {
                 Some(feed)
                     if Arc::ptr_eq(&feed.config, config)
@@ -203,9 +220,41 @@ mod tests {
             let peers = config
                 .nodes
                 .iter()
-                .filter(|peer| *peer != me && pace(config, me, own, peer).is_some());
+                .filter(|peer| *peer != me && pace(config, me, own, peer, false).is_some());
             assert_eq!(String::from_iter(peers.map(|peer| &*peer.name)), expected);
         }
+    }
+
+    #[test]
+    fn a_primary_follows_a_host_until_it_has_seen_that_it_is_not_protected() {
+        let (mut scene, feeds) = (Scene::new("abc"), Feeds::default());
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        for node in &mut scene.config.nodes {
+            node.address = silent.local_addr().unwrap();
+        }
+        let config = Arc::new(scene.config.clone());
+        let followed = |scene: &mut Scene| {
+            feeds.follow(&config, 0, scene.report("a"));
+            Vec::from_iter(feeds.all.borrow().keys().copied())
+        };
+        assert_eq!(followed(&mut scene), [1, 2]);
+        for (index, digest) in [(1, None), (2, Some(7))] {
+            let file = serde_json::json!({
+                "sections": {}, "service_keys": {}, "not_loaded": [], "step": "idle", "storage_digest": digest
+            });
+            let mut report = scene.report(&config.nodes[index].name).clone();
+            report
+                .facts
+                .insert(Default::default())
+                .insert("config-file", Duration::ZERO, Ok(file));
+            let reply = Arc::new(Ok(report));
+            *lock(&feeds.all.borrow()[&index].latest) = Some((Instant::now(), reply));
+        }
+        assert_eq!([followed(&mut scene), followed(&mut scene)], [[2], [2]]);
+        scene.report("a").role = Role::Secondary;
+        followed(&mut scene);
+        scene.report("a").role = Role::Primary;
+        assert_eq!(followed(&mut scene), [1, 2]);
     }
 
     #[test]

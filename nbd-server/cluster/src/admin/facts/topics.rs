@@ -87,9 +87,6 @@ pub(crate) struct ConfigFile {
     /// The epoch in which `protect` has first finished on the host. Up to 0.6.0, it is not recorded.
     #[serde(default)]
     pub(crate) protected_in_epoch: Option<u64>,
-    /// Whether `protect` has left a record. A revert keeps it.
-    #[serde(default)]
-    pub(crate) has_record: bool,
 }
 
 /// The settings with which the host runs, as far as a failover depends on them.
