@@ -50,6 +50,18 @@ without_phone_system() {
     for unit in asterisk.service mariadb.service mariadb.socket; do ln -s /dev/null "$units/$unit"; done
 }
 
+# boot_plain_machines HOST...: boots hosts that have the programs and units, and no phone system
+boot_plain_machines() {
+    local n
+    make_machines "$debian" "$@"
+    for n; do without_phone_system "$n"; done
+    power_on "$@"
+    for n; do
+        put "$n" /usr/sbin "$bin"/{repld,replctl,repl-fence}
+        put "$n" /usr/lib/systemd/system -m644 "$here"/../../tools/packaging/systemd/*
+    done
+}
+
 # set_up_odbc HOST: writes the only setting that is outside Asterisk's and MariaDB's directories
 set_up_odbc() {
     sed "s,/run/mysqld,$mariadb_run," "$here/asterisk/odbc.ini" > "$T/odbc.ini"

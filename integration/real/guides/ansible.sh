@@ -23,12 +23,8 @@ install_package() {
 
 set_up() {
     local n
-    make_machines "$debian" "${machines[@]}"
-    for n in "${machines[@]}"; do without_phone_system "$n"; done
-    power_on "${machines[@]}"
+    boot_plain_machines "${machines[@]}"
     for n in "${machines[@]}"; do
-        put "$n" /usr/sbin "$bin"/{repld,replctl,repl-fence}
-        put "$n" /usr/lib/systemd/system -m644 "$here"/../../tools/packaging/systemd/*
         page=$here/../../docs/guides/install.md block toml | run "$n" "install -D -m644 /dev/stdin /etc/replicator/example.toml" || exit
     done
     set_up_ssh "${machines[@]}"

@@ -19,14 +19,8 @@ lacks_secret() { ! on pbx-w "grep -rF -f - /etc/replicator /var/lib/replicator" 
 install_package() { offer_package "$1" pbx-a && run pbx-a "DEBIAN_FRONTEND=noninteractive apt-get -qq install --no-install-recommends ./$1/*.deb > /dev/null" < /dev/null; }
 
 set_up() {
-    local n init="replctl init pbx --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --witness pbx-w=203.0.113.5 --volume data=128MiB --start"
-    make_machines "$debian" "${machines[@]}"
-    for n in "${machines[@]}"; do without_phone_system "$n"; done
-    power_on "${machines[@]}"
-    for n in "${machines[@]}"; do
-        put "$n" /usr/sbin "$bin"/{repld,replctl}
-        put "$n" /usr/lib/systemd/system -m644 "$here"/../../tools/packaging/systemd/*
-    done
+    local init="replctl init pbx --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --witness pbx-w=203.0.113.5 --volume data=128MiB --start"
+    boot_plain_machines "${machines[@]}"
     refused pbx-w "on a data host first" "$init"
     run pbx-a "$init"
     ! grep '^ *replctl' "$T/commands.log" | grep -F "$(on pbx-a "tail -n 1 $secret_file")" || die "a printed command has the secret"
@@ -96,6 +90,14 @@ hidden_mounts() {
     done
 }
 
+hidden_store() {
+    run pbx-a "replctl init other --node pbx-a=10.0.0.1:7799 --node pbx-b=10.0.0.2:7799 --volume data=64MiB"
+    run pbx-a "sed -i 's,^size = \"64MiB\",&\nstore = \"/root/data.img\",' /etc/replicator/other.toml && truncate -s 64M /root/data.img"
+    accepted pbx-a "replctl --config /etc/replicator/other.toml create --adopt"
+    expect_text "/root/data.img is hidden in the sandbox"
+    run pbx-a "rm /etc/replicator/other.*"
+}
+
 # A child of the server ignores SIGTERM. A move ends a freeze, and a host without a majority kills that child.
 target() {
     local n cable
@@ -152,7 +154,7 @@ END
     run pbx-b "systemctl start repld@pbx"
 }
 
-[ $# != 0 ] || set -- privacy witness hidden_mounts hooks target
+[ $# != 0 ] || set -- privacy witness hidden_mounts hidden_store hooks target
 need_root
 scratch
 fetch_debian

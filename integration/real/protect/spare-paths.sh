@@ -18,12 +18,8 @@ revert="replctl protect --yes --revert"
 
 set_up() {
     local n
-    make_machines "$debian" "${machines[@]}"
-    for n in "${machines[@]}"; do without_phone_system "$n"; done
-    power_on "${machines[@]}"
+    boot_plain_machines "${machines[@]}"
     for n in "${machines[@]}"; do
-        put "$n" /usr/sbin "$bin"/{repld,replctl}
-        put "$n" /usr/lib/systemd/system -m644 "$here"/../../tools/packaging/systemd/*
         put "$n" /usr/local/bin "$here/protect/interrupt"
         # The hooks keep a stamp outside the volume, which would be a finding.
         grep -v /usr/local/bin "$here/protect/notes.service" | run "$n" "cat > /etc/systemd/system/notes.service" || exit

@@ -344,6 +344,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
             for text in create::copy_on_write::problems(config, node) {
                 eprintln!("replctl: warning: {text}");
             }
+            for problem in repl_check::of_sandbox(config, node) {
+                eprintln!("replctl: warning: {problem}");
+            }
             Ok(())
         }
         Verb::Invalidate { force, timeout } => {

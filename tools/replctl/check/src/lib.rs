@@ -127,6 +127,16 @@ pub fn before_taking_disks(config: &Config, node: &Node) -> Result<(), Failure> 
     refuse("", &host)
 }
 
+/// Returns the paths of the config that the unit of `repld` could not use.
+#[must_use]
+pub fn of_sandbox(config: &Config, node: &Node) -> Vec<Problem> {
+    Vec::from_iter(
+        start::sandbox(config, node)
+            .into_iter()
+            .filter_map(Result::err),
+    )
+}
+
 /// Refuses a set-up on a host that a hypervisor's snapshot would hang.
 pub fn refuse_hanging_snapshots(node: &Node) -> Result<(), Failure> {
     let problem = snapshots::check(node, repl_cluster::admin::Problem::failure);
