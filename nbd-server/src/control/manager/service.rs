@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use repl_cluster::admin::Code;
 use repl_cluster::admin::feed::OBSERVERS_WAIT;
 use repl_cluster::admin::finding::ServiceState;
 use repl_cluster::admin::{AdminError, ExitCode, Problem, Role, Severity, Status, faults};
@@ -190,18 +191,16 @@ impl Service {
             (true, _) => Some(faults::service_silenced(name)),
             (false, why) => why.map(|why| faults::service_down(&config, name, why)),
         };
-        let impaired = report
-            .impairment
-            .as_deref()
-            .map(|what| faults::service_impaired(&config, name, what));
-        let unfit = report
-            .obstacle
-            .as_deref()
-            .map(|why| faults::service_unfit(name, why));
+        let own = report.problems().into_iter().map(|found| match found.code {
+            Code::ServiceUnfit => faults::service_unfit(name, found),
+            _ => faults::service_impaired(&config, name, found),
+        });
         let audit = report.audit.iter();
-        [failed, down, impaired, unfit, gateway]
+        [failed, down]
             .into_iter()
             .flatten()
+            .chain(own)
+            .chain(gateway)
             .chain(networks::findings(&config, name, report))
             .chain(
                 report
@@ -514,13 +513,44 @@ mod tests {
         let report = ServiceRequest::Report(ServiceReport {
             is_silenced: true,
             trouble: Some("no lease".into()),
-            impairment: Some("apache2.service has stopped".into()),
+            impairments: vec!["apache2.service has stopped".into()],
             ..ServiceReport::default()
         });
         Service::new(&bench.cx)
             .answer(&CALLER, report, crate::fixtures::example)
             .unwrap();
         assert_eq!(bench.codes(), [ServiceSilenced, ServiceImpaired]);
+    }
+
+    #[test]
+    fn each_problem_of_the_service_keeps_its_own_command_and_has_a_text_for_0_7_0() {
+        use repl_cluster::manager::admin::impairment::{of_unit, unfit};
+        let bench = crate::control::testing::Bench::new(2);
+        let mut report = ServiceReport::default();
+        report.add([
+            of_unit("web", "web has failed"),
+            of_unit("mail", "mail has stopped"),
+            unfit("pbx is masked").run("unmask it", "systemctl unmask pbx"),
+        ]);
+        let service = Service::new(&bench.cx);
+        let found = service.report_findings(&report);
+        assert_eq!(
+            Vec::from_iter(found.iter().map(|own| String::from_iter(own.commands()))),
+            [
+                "systemctl status --no-pager web",
+                "systemctl status --no-pager mail",
+                "systemctl unmask pbx"
+            ]
+        );
+        report.problems.clear();
+        let texts = service
+            .report_findings(&report)
+            .into_iter()
+            .map(|own| own.to_string());
+        assert_eq!(
+            texts.filter(|text| text.contains("run systemctl")).count(),
+            3
+        );
     }
 
     #[test]

@@ -22,6 +22,7 @@ use std::time::Duration;
 use repl_base::system::mutex::lock;
 use repl_base::system::step;
 use repl_base::text::{self, Priority};
+use repl_cluster::admin::Problem;
 use repl_cluster::admin::hardware::HardwareAddress;
 use repl_cluster::config::{Config, Node};
 use repl_cluster::manager::admin::placement::Attachments;
@@ -81,7 +82,7 @@ pub(super) struct Seen {
     /// That result for each other network.
     pub(super) other_links: Attachments,
     /// A fault that does not stop the service, with its remedy.
-    pub(super) impairment: Option<String>,
+    pub(super) impairment: Option<Problem>,
     /// See [`interfaces::hardware`].
     pub(super) hardware: Vec<HardwareAddress>,
 }

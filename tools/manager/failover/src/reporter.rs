@@ -11,6 +11,7 @@ use repl_base::system::step;
 use repl_cluster::admin::client::Client;
 use repl_cluster::admin::protocol::{Request, Response};
 use repl_cluster::config::Node;
+use repl_cluster::manager::admin::impairment;
 use repl_cluster::manager::admin::placement::{
     Access, Attachments, Fitness, Orders, Reach, Route, Routing, Switch,
 };
@@ -129,7 +130,10 @@ pub(super) fn describe(
     };
     (report.failure, report.failures) = (own.failure.clone(), own.failures);
     report.trouble.clone_from(&own.trouble);
-    report.impair(own.impairments.clone());
+    report.add(own.impairments.iter().map(|own| match &own.unit {
+        Some(unit) => impairment::of_unit(unit, &own.text),
+        None => impairment::impaired(&own.text).fix("see the server's log"),
+    }));
     report.is_silenced = own.is_silenced;
     report.calls = own
         .calls

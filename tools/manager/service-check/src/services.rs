@@ -5,7 +5,7 @@ use repl_check::{Host, Outcome};
 use repl_cluster::admin::Code;
 use repl_cluster::admin::Problem;
 use repl_cluster::admin::client::status_of;
-use repl_cluster::admin::warnings;
+
 use repl_cluster::manager::admin::service::Phase;
 use repl_cluster::manager::config::service::ServiceConfig;
 use repl_failover as failover;
@@ -52,8 +52,8 @@ pub(super) fn fuse(host: &Host<'_>) -> Option<Problem> {
 
 /// Checks that a data node has the units and networks of `[service]`. `repld` runs without them.
 pub(super) fn fitness(service: &ServiceConfig) -> Vec<Outcome> {
-    let mut found = warnings(Code::ServiceUnfit, failover::obstacles(service));
-    found.extend(warnings(Code::NoNetwork, failover::missing_links(service)));
+    let mut found = failover::obstacles(service);
+    found.extend(failover::missing_links(service));
     passed_unless(found, "this host has the units and networks of [service]")
 }
 

@@ -10,6 +10,9 @@ use repl_base::system::systemd::Property::{
     ActiveState, ControlGroup, InvocationID, LoadState, SubState,
 };
 use repl_base::system::systemd::{self, Properties};
+use repl_cluster::admin::Problem;
+use repl_cluster::host::shell::quoted;
+use repl_cluster::manager::admin::impairment::unfit;
 use supervisor::UnitState;
 
 use super::{containers, lingering};
@@ -84,16 +87,26 @@ pub fn query(units: &[String], cancel: Cancel<'_>) -> Option<Vec<Unit>> {
 }
 
 /// Describes each unit that systemd could not start at all.
-pub fn unusable(units: &[String]) -> Result<Vec<String>, String> {
-    let silent = |_| "systemd does not answer, and the units of [service] need it".to_owned();
+pub fn unusable(units: &[String]) -> Result<Vec<Problem>, Problem> {
+    let silent = |_| {
+        unfit("systemd does not answer, and the units of [service] need it")
+            .run("see its state", "systemctl status --no-pager")
+    };
     let shown = show(&[LoadState], units).map_err(silent)?;
     let problem = |(name, state): (&String, &str)| match state {
         "loaded" => None,
-        "not-found" => Some(format!(
-            "{name} is not installed: install its package, or correct units under [service]"
+        "not-found" => Some(
+            unfit(format!("{name} is not installed"))
+                .fix("install its package, or correct units under [service]"),
+        ),
+        "masked" => Some(
+            unfit(format!("{name} is masked"))
+                .run("unmask it", format!("systemctl unmask {}", quoted(name))),
+        ),
+        _ => Some(unfit(format!("{name} has an error")).run(
+            "see it",
+            format!("systemctl status --no-pager {}", quoted(name)),
         )),
-        "masked" => Some(format!("{name} is masked: run systemctl unmask {name}")),
-        _ => Some(format!("{name} has an error: run systemctl status {name}")),
     };
     let states = shown.iter().flat_map(|unit| unit.all(LoadState));
     Ok(units.iter().zip(states).filter_map(problem).collect())
@@ -118,7 +131,7 @@ pub fn start(name: &String, cancel: Cancel<'_>) -> Result<(), String> {
         if is_stopped || began.elapsed() > ANSWER_TIMEOUT {
             warn(&why);
             let cause = is_stopped.then(|| unusable(unit).ok()?.pop()).flatten();
-            return Err(cause.unwrap_or_else(|| format!("{name} did not start")));
+            return Err(cause.map_or_else(|| format!("{name} did not start"), |cause| cause.text));
         }
         std::thread::sleep(RETRY_PAUSE);
     }

@@ -121,7 +121,7 @@ pub struct Report {
     /// Why a started service does not work.
     pub trouble: Option<String>,
     /// The faults that end no call.
-    pub impairments: Vec<String>,
+    pub impairments: Vec<Impairment>,
     /// The calls on this host. `None` if the service cannot count them.
     pub calls: Option<CallCount>,
     /// How the service last failed here, until it has run stably on any node.
@@ -177,4 +177,13 @@ pub enum Remedy {
     Restarted(Vec<String>),
     /// The service came here from this node.
     MovedFrom(String),
+}
+
+/// A fault of the service that ends no call.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Impairment {
+    /// The unit that does not run. `None` if the server is overloaded.
+    pub unit: Option<String>,
+    /// What was seen.
+    pub text: String,
 }

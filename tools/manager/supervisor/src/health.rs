@@ -9,6 +9,7 @@ mod units;
 
 use std::time::Duration;
 
+use crate::Impairment;
 use crate::{Check, Moment, Outage, Probe, Sign, Unit, UnitState};
 use units::Units;
 
@@ -97,7 +98,7 @@ pub(crate) struct Health {
     /// The number of calls while the probe is in doubt, and since when it has been the same.
     calls: Option<(u32, Moment)>,
     trouble: Option<String>,
-    impairments: Vec<String>,
+    impairments: Vec<Impairment>,
 }
 
 impl Health {
@@ -127,7 +128,7 @@ impl Health {
             .or((!self.has_started()).then_some("it is starting"))
     }
 
-    pub(crate) fn impairments(&self) -> &[String] {
+    pub(crate) fn impairments(&self) -> &[Impairment] {
         &self.impairments
     }
 
@@ -279,15 +280,9 @@ impl Health {
         self.trouble = fault.or(silence.filter(|_| is_shown).cloned());
         if check.units.is_some() {
             let others = check.down_units().filter(|unit| !self.needs(check, unit));
-            let advise = |unit| {
-                format!(
-                    "{}: run systemctl status {}",
-                    units::describe(unit),
-                    unit.name
-                )
-            };
-            let overload = overload.map(|why| format!("{why}: see the server's log"));
-            self.impairments = others.map(advise).chain(overload).collect();
+            let of_units = others.map(|unit| (Some(unit.name.clone()), units::describe(unit)));
+            let all = of_units.chain(overload.map(|why| (None, why.clone())));
+            self.impairments = all.map(|(unit, text)| Impairment { unit, text }).collect();
         }
     }
 

@@ -46,7 +46,7 @@ mod testing;
 mod time;
 mod track;
 
-pub use action::{Action, CallCount, Exposure, Outage, Phase, Reason, Remedy, Report};
+pub use action::{Action, CallCount, Exposure, Impairment, Outage, Phase, Reason, Remedy, Report};
 pub use machine::{Kind, Memory, Settings, Supervisor};
 pub use networks::{Network, Networks};
 pub use observation::{

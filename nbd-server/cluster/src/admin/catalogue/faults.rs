@@ -271,7 +271,7 @@ pub fn bad_config(severity: Severity, node: &str, error: impl Display) -> Proble
 pub fn bad_identity(node: &str, error: impl Display) -> Problem {
     Problem::warning(Code::NoRestart, no_restart(node, error))
         .on(node)
-        .fix("correct or restore that file")
+        .fix("correct or restore that file; the other data hosts have the same secret")
 }
 
 /// The certificate in `file` expires soon, or has expired.
@@ -373,12 +373,14 @@ pub fn service_silenced(node: &str) -> Problem {
         .sparing()
 }
 
-/// The service of `[service]` has a fault that ends no call. `what` includes the remedy.
-pub fn service_impaired(config: &Config, node: &str, what: &str) -> Problem {
+/// The service of `[service]` has a fault that ends no call.
+pub fn service_impaired(config: &Config, node: &str, found: Problem) -> Problem {
     let (_, units) = service_names(config);
-    let step = repairs::log_of(node, "read the cause", &units);
-    Problem::warning(Code::ServiceImpaired, format!("on {node}, {what}"))
-        .with([step])
+    let log = (found.advice.is_empty()).then(|| repairs::log_of(node, "read the cause", &units));
+    Problem::warning(Code::ServiceImpaired, format!("on {node}, {}", found.text))
+        .with(found.advice)
+        .with(log)
+        .on(node)
         .sparing()
 }
 
@@ -388,10 +390,12 @@ pub fn not_replicated(node: &str, found: &Problem) -> Problem {
     problem.with(found.advice.clone()).on(node).sparing()
 }
 
-/// This host lacks a unit or a network of `[service]`. `why` includes the remedy.
-pub fn service_unfit(node: &str, why: &str) -> Problem {
-    let text = format!("{node} could not start the service");
-    Problem::warning(Code::ServiceUnfit, text).on(node).fix(why)
+/// This host lacks a unit or a network of `[service]`.
+pub fn service_unfit(node: &str, found: Problem) -> Problem {
+    let text = format!("{node} could not start the service: {}", found.text);
+    Problem::warning(Code::ServiceUnfit, text)
+        .with(found.advice)
+        .on(node)
 }
 
 /// The `[failover]` service failed.

@@ -1,10 +1,11 @@
-//! The causes behind the texts of a `ServiceReport`, for the code that acts on them.
+//! The problems of a `ServiceReport`, and their causes for the code that acts on them.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::admin::Event;
+use crate::admin::{Code, Event, Problem};
+use crate::host::shell::quoted;
 
 /// The key of an outage's event that tells an operator's move from a fault.
 pub const PLANNED_KEY: &str = "outage_planned";
@@ -22,16 +23,25 @@ pub struct Causes {
     pub faulty_units: BTreeSet<String>,
 }
 
-/// Returns the text for [`Causes::is_still_starting`].
+/// A fault of the service that ends no call.
 #[must_use]
-pub fn still_starting(unit: &str) -> String {
-    format!("{unit} has not finished its start: run systemctl status {unit}")
+pub fn impaired(text: impl Into<String>) -> Problem {
+    Problem::warning(Code::ServiceImpaired, text)
 }
 
-/// Returns the text for [`Causes::has_recovery_fault`].
+/// A reason why this host could not start the service.
 #[must_use]
-pub fn not_recovered(why: &str) -> String {
-    format!("calls would not be recovered, because {why}")
+pub fn unfit(text: impl Into<String>) -> Problem {
+    Problem::warning(Code::ServiceUnfit, text)
+}
+
+/// An impairment for which the state of `unit` shows the cause.
+#[must_use]
+pub fn of_unit(unit: &str, text: impl Into<String>) -> Problem {
+    impaired(text).run(
+        "see why",
+        format!("systemctl status --no-pager {}", quoted(unit)),
+    )
 }
 
 /// Whether an event reports the outage of an operator's move. An older event has only the text.

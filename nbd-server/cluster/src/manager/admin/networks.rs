@@ -13,7 +13,12 @@ const FINDINGS_MAX: usize = 3;
 /// hosts, because a network that all have lost makes none of them a worse choice.
 pub fn findings(config: &Config, node: &str, report: &ServiceReport) -> Vec<Problem> {
     // An IPv6 network often shares its cable with the phones, whose finding says enough.
-    let is_new = |own: &Attachment| own.link_fault.is_none() || own.link_fault != report.obstacle;
+    let known = Vec::from_iter(report.problems().iter().map(Problem::remedy));
+    let is_new = |own: &Attachment| {
+        own.link_fault
+            .as_ref()
+            .is_none_or(|why| !known.contains(why))
+    };
     let networks = report.networks.iter();
     let lost = networks.filter(|(_, own)| own.is_lost() && is_new(own));
     let mut findings = Vec::from_iter(

@@ -6,9 +6,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::files::FilesReport;
-use super::impairment::Causes;
+use super::impairment::{Causes, impaired, unfit};
 use super::offer::{OfferReport, Task};
 use super::placement::{Attachments, Fitness, Orders, Route, Routing, Storage};
+use crate::admin::{Code, Problem};
 
 /// A request about the service. The answer is always a [`ServiceView`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,7 +94,7 @@ pub struct ServiceReport {
     pub retry_pause_s: Option<u64>,
     /// Why the service of `[service]` does not work, although it was started on this host.
     pub trouble: Option<String>,
-    /// Why this host could not start that service.
+    /// Why this host could not start that service, as the text that 0.7.0 reads.
     pub obstacle: Option<String>,
     /// The checksum of the mounts and directories with which this host would start it.
     pub storage_digest: Option<u32>,
@@ -101,9 +102,12 @@ pub struct ServiceReport {
     pub probe_digest: Option<u32>,
     /// Whether that service is cut off from the network, and waits for this node's next lease.
     pub is_silenced: bool,
-    /// The faults that end no call, such as a stopped web server, as one text with their remedies.
+    /// The faults that end no call, and why this host could not start the service. 0.7.0 sends
+    /// only their texts, so read them with [`Self::problems`].
+    pub problems: Vec<Problem>,
+    /// The faults that end no call, as the one text that 0.7.0 reads.
     pub impairment: Option<String>,
-    /// Each of those faults by itself.
+    /// Each of those texts by itself.
     pub impairments: Vec<String>,
     /// The causes of `impairment` and `failure`. `None` without `[service]`.
     pub causes: Option<Causes>,
@@ -114,7 +118,7 @@ pub struct ServiceReport {
     /// How many of the present calls would return after a failover. `None` unless they are stored.
     pub returning_calls: Option<CallShare>,
     /// The first findings of this host's last audit.
-    pub audit: Vec<crate::admin::Problem>,
+    pub audit: Vec<Problem>,
     /// Whether the service runs on this host, and was audited since its start.
     pub is_audited: bool,
     /// The latest outages that have ended on this host, the oldest first.
@@ -206,6 +210,7 @@ impl ServiceReport {
             calls: None,
             returning_calls: None,
             audit: Vec::new(),
+            problems: Vec::new(),
             outages: Vec::new(),
             hardware: Vec::new(),
             offer: self.offer.map(OfferReport::for_peers),
@@ -223,11 +228,28 @@ impl ServiceReport {
         self.routing.as_ref().map(|routing| routing.route)
     }
 
-    /// Adds faults that end no call.
-    pub fn impair(&mut self, faults: impl IntoIterator<Item = String>) {
-        let all = &mut self.impairments;
-        all.extend(faults);
-        self.impairment = (!all.is_empty()).then(|| all.join("; "));
+    /// Adds problems that [`impaired`] or [`unfit`] has made.
+    pub fn add(&mut self, problems: impl IntoIterator<Item = Problem>) {
+        for problem in problems {
+            if problem.is(Code::ServiceUnfit) {
+                self.obstacle = Some(problem.to_string());
+            } else {
+                self.impairments.push(problem.to_string());
+                self.impairment = Some(self.impairments.join("; "));
+            }
+            self.problems.push(problem);
+        }
+    }
+
+    /// Returns the problems, also those of 0.7.0.
+    #[must_use]
+    pub fn problems(&self) -> Vec<Problem> {
+        if !self.problems.is_empty() {
+            return self.problems.clone();
+        }
+        let lacks = |why| unfit("it lacks a unit or a network").fix(why);
+        let impairments = self.impairments.iter().map(impaired);
+        Vec::from_iter(impairments.chain(self.obstacle.as_ref().map(lacks)))
     }
 
     /// Returns the causes of `impairment` and `failure`.

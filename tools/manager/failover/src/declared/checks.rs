@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use repl_base::system::systemd::bus::Stamp;
-use repl_cluster::manager::admin::impairment;
+use repl_cluster::admin::Problem;
+use repl_cluster::host::shell::quoted;
+use repl_cluster::manager::admin::impairment::{impaired, of_unit};
 use repl_service::audit::asterisk;
 use repl_service::containers::project::condition;
 use repl_service::databases::{Databases, is_database};
@@ -68,7 +70,8 @@ impl<'a> Checks<'a> {
             .err()
             .filter(|_| self.failures > QUIET_FAILURES);
         self.exchange.lock().check_fault = lasting.map(|why| {
-            format!("the service is not checked ({why}): look for a lack of memory or open files")
+            impaired(format!("the service is not checked ({why})"))
+                .fix("look for a lack of memory or open files")
         });
         result.ok()
     }
@@ -147,15 +150,16 @@ impl<'a> Checks<'a> {
     }
 
     /// Passes on the results that the state machine does not judge.
-    fn publish(&self, check: &Check, of_projects: Vec<String>) {
+    fn publish(&self, check: &Check, of_projects: Vec<Problem>) {
         let unfinished = self
             .unfinished
             .keys()
-            .map(|unit| impairment::still_starting(unit));
+            .map(|unit| of_unit(unit, format!("{unit} has not finished its start")));
         // A volume that waits has its own message, and no restart of a database would help.
         let silent = Vec::from_iter(self.databases.silent().filter(|_| !check.io_waits));
         let databases = silent.iter().map(|unit| {
-            format!("the database {unit} does not answer: run systemctl restart {unit}")
+            impaired(format!("the database {unit} does not answer"))
+                .run("restart it", format!("systemctl restart {}", quoted(unit)))
         });
         let mut shared = self.exchange.lock();
         shared.is_still_starting = !self.unfinished.is_empty();

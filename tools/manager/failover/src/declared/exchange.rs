@@ -7,6 +7,7 @@ use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use repl_base::system::mutex::lock;
+use repl_cluster::admin::Problem;
 use repl_cluster::manager::admin::service::CallShare;
 use supervisor::{Check, Claim, Moment, Run};
 
@@ -42,17 +43,17 @@ pub(super) struct Shared {
     /// Why the start has failed.
     pub(super) failure: Option<String>,
     /// Why fail2ban may not see the service's logs.
-    pub(super) watcher_fault: Option<String>,
+    pub(super) watcher_fault: Option<Problem>,
     /// Why the latest checks have had no result.
-    pub(super) check_fault: Option<String>,
+    pub(super) check_fault: Option<Problem>,
     /// The faults that the last check has found, and for which nothing is restarted.
-    pub(super) impairments: Vec<String>,
+    pub(super) impairments: Vec<Problem>,
     /// Whether one of those is a unit whose server answers before the end of its start.
     pub(super) is_still_starting: bool,
     /// The units that did not work at the last check.
     pub(super) failed_check: BTreeSet<String>,
     /// The calls that would return, or why none is stored. `None` without `recover_calls`.
-    pub(super) call_store: Option<Result<CallShare, String>>,
+    pub(super) call_store: Option<Result<CallShare, Problem>>,
     /// When the forecast in `call_store` was made. `None` while it is being renewed.
     pub(super) forecast_at: Option<Instant>,
     /// Requests that renewal.

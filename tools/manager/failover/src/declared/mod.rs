@@ -331,17 +331,16 @@ impl DeclaredService {
         report.hardware = seen.map(|seen| seen.hardware.clone()).unwrap_or_default();
         report.storage_digest = Some(self.storage_digest);
         report.probe_digest = Some(self.probe_digest);
-        report.obstacle = seen
-            .and_then(|seen| seen.link.clone().err())
-            .or(self.readiness.first_obstacle());
-        report.impair(seen.and_then(|seen| seen.impairment.clone()));
+        let link = seen.and_then(|seen| seen.link.clone().err());
+        report.add((link.map(readiness::no_link)).or_else(|| self.readiness.first_obstacle()));
+        report.add(seen.and_then(|seen| seen.impairment.clone()));
         if let Some(run) = &self.current {
             let shared = run.exchange.lock();
-            report.impair(shared.impairments.clone());
-            report.impair(shared.watcher_fault.clone());
-            report.impair(shared.check_fault.clone());
+            report.add(shared.impairments.clone());
+            report.add(shared.watcher_fault.clone());
+            report.add(shared.check_fault.clone());
         }
-        report.impair(call_store.and_then(Result::err));
+        report.add(call_store.and_then(Result::err));
         report.offer = Some(self.offer.exchange(report));
     }
 }

@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use repl_base::system::systemd::bus::Stamp;
+use repl_cluster::admin::Code;
+use repl_cluster::admin::Problem;
+use repl_cluster::manager::admin::impairment::unfit;
 use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::{containers, units};
 
@@ -19,7 +22,7 @@ const UNITS_FULL_LOOK: Duration = Duration::from_secs(60);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Returns why this host could not start the service, as far as that shows without the volumes.
-pub fn obstacles(declared: &ServiceConfig) -> Vec<String> {
+pub fn obstacles(declared: &ServiceConfig) -> Vec<Problem> {
     [
         unplaced(declared),
         units::unusable(&declared.units).unwrap_or_else(|why| vec![why]),
@@ -29,34 +32,46 @@ pub fn obstacles(declared: &ServiceConfig) -> Vec<String> {
 }
 
 /// Describes each network beside the phones' in which this host has no link. None is an obstacle.
-pub fn missing_links(declared: &ServiceConfig) -> Vec<String> {
+pub fn missing_links(declared: &ServiceConfig) -> Vec<Problem> {
     let links = interfaces::other_links(declared).into_iter();
     let faults = links.filter_map(|(name, own)| Some((name, own.link_fault?)));
     faults
-        .map(|(name, why)| format!("this host does not reach the network {name}: {why}"))
+        .map(|(name, why)| {
+            Problem::warning(
+                Code::NoNetwork,
+                format!("this host does not reach the network {name}"),
+            )
+            .fix(why)
+        })
         .collect()
 }
 
 /// Describes each of the phones' addresses that has no interface.
-fn unplaced(declared: &ServiceConfig) -> Vec<String> {
+fn unplaced(declared: &ServiceConfig) -> Vec<Problem> {
     let named = declared.interface.as_deref();
     declared
         .phone_addresses()
         .iter()
         .filter_map(|address| interfaces::find(*address, named).err())
+        .map(no_link)
         .collect()
+}
+
+/// `fault` names the interface, and has the remedy.
+pub(super) fn no_link(fault: String) -> Problem {
+    unfit("it has no link to the phones").fix(fault)
 }
 
 /// The last answer about the units, and since when systemd has given no new one.
 #[derive(Default)]
 struct Answer {
-    last: Option<Vec<String>>,
+    last: Option<Vec<Problem>>,
     silent_since: Option<Instant>,
 }
 
 impl Answer {
     /// Returns the obstacles. A failure is one only if it lasts, or if no answer has come before it.
-    fn after(&mut self, result: Result<Vec<String>, String>, now: Instant) -> Vec<String> {
+    fn after(&mut self, result: Result<Vec<Problem>, Problem>, now: Instant) -> Vec<Problem> {
         match result {
             Ok(found) => {
                 self.silent_since = None;
@@ -74,7 +89,7 @@ impl Answer {
 }
 
 /// Repeats the check on a thread, until this value is dropped.
-pub(super) struct Readiness(Arc<Latest<Option<String>>>);
+pub(super) struct Readiness(Arc<Latest<Option<Problem>>>);
 
 impl Readiness {
     pub(super) fn watch(declared: &ServiceConfig, run_dir: &Path) -> Result<Self, String> {
@@ -100,7 +115,7 @@ impl Readiness {
         Ok(Self(first))
     }
 
-    pub(super) fn first_obstacle(&self) -> Option<String> {
+    pub(super) fn first_obstacle(&self) -> Option<Problem> {
         self.0.get()
     }
 }
@@ -122,10 +137,10 @@ mod tests {
             (200, None, ""),
         ] {
             let result = result
-                .map(|found| vec![found.to_owned()])
-                .ok_or("silent".to_owned());
+                .map(|found| vec![unfit(found)])
+                .ok_or(unfit("silent"));
             let found = answer.after(result, began + Duration::from_secs(at_s));
-            assert_eq!(found, [obstacles], "at {at_s} s");
+            assert_eq!(found, [unfit(obstacles)], "at {at_s} s");
         }
     }
 }

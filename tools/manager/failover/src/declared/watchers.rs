@@ -21,6 +21,7 @@ use repl_base::system::step::{self, Cancel};
 use repl_base::system::systemd::{self, Properties, Property, SYSTEMCTL};
 use repl_cluster::admin::Code;
 use repl_cluster::admin::Problem;
+use repl_cluster::manager::admin::impairment::impaired;
 use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::systems::roots;
 use repl_service::{say, warn};
@@ -51,7 +52,7 @@ const DAEMONS: [(&str, &[&str]); 4] = [
 /// The parts of a refresh. Each is repeated by itself while it fails.
 const REFRESHES: [Refresh; 2] = [refresh_units, refresh_fail2ban];
 
-type Refresh = fn(&ServiceConfig) -> Result<(), String>;
+type Refresh = fn(&ServiceConfig) -> Result<(), Problem>;
 
 /// Keeps the steps for a stop and for the next start apart.
 static TURN: Mutex<()> = Mutex::new(());
@@ -188,12 +189,12 @@ fn in_background(work: impl FnOnce() + Send + 'static) {
 }
 
 /// Refreshes the watchers of a running service. Fails if one of them may not see the service's files.
-pub fn refresh(service: &ServiceConfig) -> Result<(), String> {
+pub fn refresh(service: &ServiceConfig) -> Result<(), Problem> {
     let results = REFRESHES.map(|refresh| refresh(service));
     results.into_iter().collect()
 }
 
-fn refresh_units(service: &ServiceConfig) -> Result<(), String> {
+fn refresh_units(service: &ServiceConfig) -> Result<(), Problem> {
     restart_units(service, |unit| {
         unit != incron::UNIT || incron::gains_by_restart(service)
     })
@@ -203,11 +204,12 @@ fn refresh_units(service: &ServiceConfig) -> Result<(), String> {
 fn restart_units(
     service: &ServiceConfig,
     may_restart: impl Fn(&str) -> bool,
-) -> Result<(), String> {
+) -> Result<(), Problem> {
     let unknown = |why| {
-        format!(
-            "the units that watch the service's files are unknown ({why}): run systemctl status"
-        )
+        impaired(format!(
+            "the units that watch the service's files are unknown ({why})"
+        ))
+        .run("see systemd's state", "systemctl status --no-pager")
     };
     let shown = show(&[Property::Id, Property::Paths], "*.path").map_err(unknown)?;
     let mut units = path_units(service, &shown);
@@ -284,7 +286,7 @@ fn has_fail2ban() -> bool {
     Path::new("/etc/fail2ban").exists()
 }
 
-fn refresh_fail2ban(service: &ServiceConfig) -> Result<(), String> {
+fn refresh_fail2ban(service: &ServiceConfig) -> Result<(), Problem> {
     if !has_fail2ban() {
         return Ok(());
     }
@@ -303,7 +305,10 @@ fn refresh_fail2ban(service: &ServiceConfig) -> Result<(), String> {
         _ => Ok(()),
     });
     result.map_err(|why| {
-        format!("fail2ban may not see the service's logs ({why}): correct the errors that fail2ban-client --test shows")
+        impaired(format!("fail2ban may not see the service's logs ({why})")).run(
+            "find the errors, and correct them",
+            "fail2ban-client --test",
+        )
     })
 }
 

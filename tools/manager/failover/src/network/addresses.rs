@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use repl_cluster::admin::Problem;
+use repl_cluster::manager::admin::impairment::impaired;
 use repl_cluster::manager::config::service::{ServiceConfig, VirtualAddress};
 
 use super::announce::Announcer;
@@ -116,13 +118,15 @@ impl Addresses {
     }
 
     /// Describes another machine that answers for one of the addresses.
-    pub(super) fn conflict(&self) -> Option<String> {
+    pub(super) fn conflict(&self) -> Option<Problem> {
         self.0.iter().find_map(|(ip, held)| {
             let mac = held.announcer.as_ref()?.rival()?;
-            Some(format!(
-                "another machine ({mac}) answers for {ip}: remove the address from that machine, \
-                 and from the range of the DHCP server"
-            ))
+            let problem = impaired(format!("another machine ({mac}) answers for {ip}"));
+            Some(
+                problem.fix(
+                    "remove the address from that machine, and from the range of the DHCP server",
+                ),
+            )
         })
     }
 }

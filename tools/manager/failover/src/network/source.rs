@@ -14,6 +14,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
 use nix::net::if_::if_nametoindex;
+use repl_cluster::admin::Problem;
+use repl_cluster::manager::admin::impairment::impaired;
 use repl_cluster::manager::config::service::{ServiceConfig, VirtualAddress};
 
 use super::interfaces;
@@ -62,14 +64,12 @@ impl Source {
 
     /// Follows the main table, and restores entries that a network manager has removed. Describes
     /// a repeated failure; a single one may come from an interface that is changing.
-    pub(super) fn hold(&mut self, declared: &ServiceConfig) -> Option<String> {
+    pub(super) fn hold(&mut self, declared: &ServiceConfig) -> Option<Problem> {
         let error = self.mirror(declared, mark(declared)?).err();
         let is_repeated = std::mem::replace(&mut self.has_failed, error.is_some());
         error.filter(|_| is_repeated).map(|error| {
-            format!(
-                "the service may send from the host's own address, because its routes cannot be set \
-                 ({error}): bind it to the virtual address, and remove send_from_address"
-            )
+            let text = "the service may send from the host's own address, because its routes cannot be set";
+ impaired(format!("{text} ({error})")).fix("bind it to the virtual address, and remove send_from_address")
         })
     }
 

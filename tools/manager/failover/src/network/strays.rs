@@ -3,6 +3,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use repl_cluster::admin::Problem;
+use repl_cluster::manager::admin::impairment::impaired;
 use repl_cluster::manager::config::service::ServiceConfig;
 use repl_service::Clock;
 use supervisor::Moment;
@@ -43,7 +45,7 @@ impl Strays {
     }
 
     /// Removes the addresses that this host can spare. Returns what the operator has to correct.
-    pub(super) fn remove(&mut self, declared: &ServiceConfig) -> Option<String> {
+    pub(super) fn remove(&mut self, declared: &ServiceConfig) -> Option<Problem> {
         let (present, now) = (interfaces::present().ok()?, Moment::now());
         let own = interfaces::own(&present, declared);
         let mut strays = addresses::of(declared);
@@ -52,13 +54,13 @@ impl Strays {
             let is_only = declared.interface.is_none() && interfaces::nearest(&own, *ip).is_none();
             is_only || self.replication_ips.contains(ip)
         });
-        let failure = addresses::remove(&spare).err();
+        let failure = addresses::remove(&spare).err().map(impaired);
         self.history.note(spare.first().copied(), now);
         let kept = needed.first().map(|ip| {
-            format!(
-                "{ip} is on this standby, and removing it would cut the host off: give the host \
-                 an address of its own in that network"
-            )
+            impaired(format!(
+                "{ip} is on this standby, and removing it would cut the host off"
+            ))
+            .fix("give the host an address of its own in that network")
         });
         failure.or(kept).or_else(|| self.history.report(now))
     }
@@ -88,16 +90,18 @@ impl History {
         };
     }
 
-    fn report(&self, now: Moment) -> Option<String> {
+    fn report(&self, now: Moment) -> Option<Problem> {
         match self {
             Self::Removed {
                 ip,
                 at,
                 report_time,
-            } if now < at.after(*report_time) => Some(format!(
-                "{ip} has appeared on this standby, and was removed: delete it from the host's \
-                 network settings"
-            )),
+            } if now < at.after(*report_time) => Some(
+                impaired(format!(
+                    "{ip} has appeared on this standby, and was removed"
+                ))
+                .fix("delete it from the host's network settings"),
+            ),
             _ => None,
         }
     }

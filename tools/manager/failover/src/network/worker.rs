@@ -9,7 +9,9 @@ use std::thread::{Thread, park_timeout};
 use std::time::{Duration, Instant};
 
 use data_path::reactor::priority;
+use repl_cluster::admin::Problem;
 use repl_cluster::config::Node;
+use repl_cluster::manager::admin::impairment::impaired;
 use repl_service::filter::Filter;
 use repl_service::view::units::Watch;
 
@@ -50,7 +52,7 @@ struct Inputs {
     lease: Duration,
     is_guarded: bool,
     members: Option<Vec<String>>,
-    conflict: Option<String>,
+    conflict: Option<Problem>,
 }
 
 impl Worker {
@@ -165,10 +167,10 @@ impl Worker {
             self.follow_run(goal, &mut seen)
         };
         seen.impairment = seen.impairment.or(filtered.err().map(|why| {
-            format!(
-                "a lost lease would kill the service on this host ({why}): use Linux 6.1 or later \
-                 with cgroup v2 and CONFIG_CGROUP_BPF, outside a container"
-            )
+            impaired(format!(
+                "a lost lease would kill the service on this host ({why})"
+            ))
+            .fix("use Linux 6.1 or later with cgroup v2 and CONFIG_CGROUP_BPF, outside a container")
         }));
         seen
     }
@@ -216,7 +218,7 @@ impl Worker {
                 .addresses
                 .is_ok()
                 .then(|| self.source.hold(&goal.declared));
-            let missing = held.ok().flatten();
+            let missing = held.ok().flatten().map(impaired);
             seen.impairment = run.addresses.conflict().or(missing).or(misrouted.flatten());
         } else {
             let held = run.addresses.remove();

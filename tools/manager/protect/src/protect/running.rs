@@ -32,8 +32,10 @@ pub(super) fn check(job: &Job<'_>) -> Result<(), Failure> {
     let findings = Subject::new(&job.service, Stance::Standby)
         .audit_paths()
         .map_err(Failure::Failed)?;
-    let problems = findings.iter().map(ToString::to_string);
-    match Vec::from_iter(problems.chain(containers::obstacles(&job.service.units))) {
+    let problems = findings
+        .into_iter()
+        .chain(containers::obstacles(&job.service.units));
+    match Vec::from_iter(problems.map(|problem| problem.to_string())) {
         problems if problems.is_empty() => Ok(()),
         problems => Err(failed!(
             "on {}, {}",

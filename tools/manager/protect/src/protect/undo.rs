@@ -145,7 +145,12 @@ pub(super) fn start_locally(job: &mut Job<'_>) -> Result<(), Failure> {
     super::warn(&watchers::prepare(&job.service, &|| false));
     let addresses = network::restore(&job.record.addresses);
     let restored = restore_units(job, addresses);
-    super::warn(watchers::refresh(&job.service).err().as_slice());
+    super::warn(
+        watchers::refresh(&job.service)
+            .err()
+            .map(|why| why.to_string())
+            .as_slice(),
+    );
     restored
 }
 

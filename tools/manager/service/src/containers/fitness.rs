@@ -2,6 +2,8 @@
 
 use super::wrapper::{Wrapper, wrappers};
 use super::{ANSWER_TIMEOUT, Container, Engine, Name, SHORT_ID_BYTES};
+use repl_cluster::admin::Problem;
+use repl_cluster::manager::admin::impairment::unfit;
 
 /// The ids, tagged names and digests of an engine's images.
 pub(super) struct Images(Vec<String>);
@@ -45,17 +47,17 @@ impl Images {
 }
 
 /// Describes each container of the units that this host could not start.
-pub fn obstacles(units: &[String]) -> Vec<String> {
+pub fn obstacles(units: &[String]) -> Vec<Problem> {
     // The check of the units reports a systemd that does not answer.
     let found = own_wrappers(units).map_or(Ok(Vec::new()), |own| lacks(units, &own));
-    found.unwrap_or_else(|why| vec![unchecked(&why)])
+    found.unwrap_or_else(|why| vec![unfit(unchecked(&why))])
 }
 
 pub(crate) fn unchecked(why: &str) -> String {
     format!("the containers are not checked, because {why}")
 }
 
-pub(super) fn find_obstacles(units: &[String]) -> Result<Vec<String>, String> {
+pub(super) fn find_obstacles(units: &[String]) -> Result<Vec<Problem>, String> {
     lacks(units, &own_wrappers(units)?)
 }
 
@@ -66,7 +68,7 @@ fn own_wrappers(units: &[String]) -> Result<Vec<Wrapper>, String> {
     }
 }
 
-fn lacks(units: &[String], wrappers: &[Wrapper]) -> Result<Vec<String>, String> {
+fn lacks(units: &[String], wrappers: &[Wrapper]) -> Result<Vec<Problem>, String> {
     let listed = Vec::from_iter(units.iter().filter_map(|unit| Name::of_unit(unit)));
     let of_wrappers = wrappers.iter().filter_map(|own| own.obstacle().transpose());
     let mut found = of_wrappers.collect::<Result<Vec<_>, _>>()?;
@@ -74,7 +76,7 @@ fn lacks(units: &[String], wrappers: &[Wrapper]) -> Result<Vec<String>, String> 
         let names = listed.iter().filter(|name| name.engine == engine);
         let names = Vec::from_iter(names.map(|name| name.name.as_str()));
         if !engine.is_installed() {
-            found.push(format!("{engine} is not installed: install its package"));
+            found.push(unfit(format!("{engine} is not installed")).fix("install its package"));
         } else if !names.is_empty() && engine.is_up() {
             found.extend(missing(engine, &names, wrappers)?);
         }
@@ -82,20 +84,19 @@ fn lacks(units: &[String], wrappers: &[Wrapper]) -> Result<Vec<String>, String> 
     Ok(found)
 }
 
-fn missing(engine: Engine, names: &[&str], wrappers: &[Wrapper]) -> Result<Vec<String>, String> {
+fn missing(engine: Engine, names: &[&str], wrappers: &[Wrapper]) -> Result<Vec<Problem>, String> {
     let found: Vec<Container> = engine.inspect("container", names)?;
     let images = engine.images()?;
-    let describe = |name: &&str| match found.iter().find(|found| found.name().name == *name) {
+    let describe = |name: &&str| {
+        match found.iter().find(|found| found.name().name == *name) {
         None if wrappers.iter().any(|wrapper| wrapper.creates(name)) => None,
-        None => Some(format!(
-            "the container {name} does not exist: get its image, and create it as on the other host, \
-             with {engine} create or {engine} compose up --no-start"
-        )),
+        None => Some(unfit(format!("the container {name} does not exist")).fix(format!(
+            "get its image, and create it as on the other host, with {engine} create or {engine} \
+             compose up --no-start"
+        ))),
         Some(found) if images.has(&found.image) => None,
-        Some(found) => Some(format!(
-            "the container {name} lacks its image {}: run {engine} pull, or {engine} load",
-            found.config.image
-        )),
+        Some(found) => Some(unfit(format!("the container {name} lacks its image {}", found.config.image)).fix(format!("run {engine} pull, or {engine} load"))),
+    }
     };
     Ok(names.iter().filter_map(describe).collect())
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use repl_base::system::paths::paths_in;
 use repl_base::system::systemd::bus::Stamp;
+use repl_cluster::admin::Problem;
 
 use super::Engine;
 use super::fitness::{find_obstacles, unchecked};
@@ -50,13 +51,13 @@ pub struct ObstacleCache {
     asked_at: Option<Instant>,
     /// The state of systemd and of the engines at that time.
     signs: Option<(Stamp, Vec<SystemTime>)>,
-    obstacle: Option<String>,
+    obstacle: Option<Problem>,
     /// The questions in a row that have failed.
     failures: u32,
 }
 
 impl ObstacleCache {
-    pub fn first_obstacle(&mut self, units: &[String]) -> Option<String> {
+    pub fn first_obstacle(&mut self, units: &[String]) -> Option<Problem> {
         let age = self.asked_at.map_or(PAUSE_MAX, |at| at.elapsed());
         if age >= PAUSE_MIN {
             let (stamp, times) = (Stamp::now(), modified());
@@ -75,7 +76,7 @@ impl ObstacleCache {
 
     /// After a failure the last result stays. A lasting failure is logged once, and is no obstacle,
     /// because the host may well be able to run the service.
-    fn note(&mut self, found: Result<Vec<String>, String>, log: impl FnOnce(&str)) {
+    fn note(&mut self, found: Result<Vec<Problem>, String>, log: impl FnOnce(&str)) {
         match found {
             Ok(found) => (self.obstacle, self.failures) = (found.into_iter().next(), 0),
             Err(why) => {
@@ -94,7 +95,10 @@ mod tests {
 
     #[test]
     fn a_failure_keeps_the_last_result_and_is_logged_once_if_it_lasts() {
-        for last in [None, Some("no image".to_owned())] {
+        for last in [
+            None,
+            Some(repl_cluster::manager::admin::impairment::unfit("no image")),
+        ] {
             let (mut cache, mut logged_at) = (ObstacleCache::default(), Vec::new());
             cache.note(Err("hung".to_owned()), |text| panic!("{text}"));
             cache.note(Ok(Vec::from_iter(last.clone())), |text| panic!("{text}"));

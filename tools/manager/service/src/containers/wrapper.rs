@@ -9,6 +9,8 @@ use std::time::Duration;
 use repl_base::system::step;
 use repl_base::system::systemd::Properties;
 use repl_base::system::systemd::Property::{ExecStart, ExecStartPre, Id, WorkingDirectory};
+use repl_cluster::admin::Problem;
+use repl_cluster::manager::admin::impairment::unfit;
 
 use super::{ANSWER_TIMEOUT, Engine};
 use crate::view::units::show;
@@ -66,7 +68,7 @@ impl Wrapper {
     }
 
     /// Describes an image that the command would have to fetch first.
-    pub(super) fn obstacle(&self) -> Result<Option<String>, String> {
+    pub(super) fn obstacle(&self) -> Result<Option<Problem>, String> {
         let verb = self.position(&["up", "run", "create"]);
         let Some(verb) = verb.filter(|_| self.engine.is_up()) else {
             return Ok(None);
@@ -85,7 +87,10 @@ impl Wrapper {
             (!self.words[verb + 1..].iter().any(may_be_image)).then(|| "its image".to_owned())
         };
         let Self { unit, engine, .. } = self;
-        Ok(lacking.map(|what| format!("{unit} lacks {what}: run {engine} pull, or {engine} load")))
+        Ok(lacking.map(|what| {
+            unfit(format!("{unit} lacks {what}"))
+                .fix(format!("run {engine} pull, or {engine} load"))
+        }))
     }
 
     /// Returns the project as Compose reads it. The text is empty if its file or directory is

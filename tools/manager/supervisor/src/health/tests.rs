@@ -97,7 +97,7 @@ fn a_unit_that_calls_do_not_need_is_retried_alone_and_hides_no_frozen_server() {
     site.unit("web").state = Failed;
     for pause_s in [0, 4, 9, 19, 39, 79, 159, 299, 299] {
         assert_eq!(site.next(999), format!("start web after {pause_s} s"));
-        assert!(site.health.passes() && site.health.impairments()[0].contains("web has failed"));
+        assert!(site.health.passes() && site.health.impairments()[0].text == "web has failed");
     }
     site.fall_silent(Some(Sign::Frozen));
     assert_eq!(site.next(999), "restart pbx after 15 s");

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::admin::finding::ServiceState;
+use crate::manager::admin::impairment::impaired;
 use crate::manager::admin::networks;
 use crate::manager::admin::placement::Attachment;
 use crate::manager::admin::service::{Phase, ServiceReport, ServiceView};
@@ -143,7 +144,7 @@ fn an_impairment_is_named_beside_a_dead_host_and_bars_nothing() {
     for name in ["b", "a"] {
         scene.finds(
             name,
-            faults::service_impaired(&scene.config, name, "apache2 has stopped"),
+            faults::service_impaired(&scene.config, name, impaired("apache2 has stopped")),
         );
         scene.is(
             Health::Degraded,

@@ -15,6 +15,7 @@ use crate::admin::catalogue::mounts::{Mounter, broken};
 use crate::admin::facts::needs::Need;
 use crate::admin::facts::pacemaker::View;
 use crate::admin::load::volume_full;
+use crate::manager::admin::impairment::unfit;
 
 const USES: [Use; 4] = [Use::NbdClient, Use::Attach, Use::Pacemaker, Use::Protect];
 
@@ -98,7 +99,7 @@ fn remove_unit(scene: &mut Scene, of: Use) {
         find(
             scene,
             standby,
-            faults::service_unfit(standby, "pbx.service is missing"),
+            faults::service_unfit(standby, unfit("pbx.service is missing").fix("install it")),
         );
     }
 }

@@ -7,7 +7,8 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant, SystemTime};
 
 use repl_base::system::{programs, step};
-use repl_cluster::manager::admin::impairment;
+use repl_cluster::admin::Problem;
+use repl_cluster::manager::admin::impairment::impaired;
 use repl_cluster::manager::admin::service::CallShare;
 use repl_service::protocols::CallConsole;
 use repl_service::protocols::freeswitch::console::{Console, Legs};
@@ -65,7 +66,7 @@ impl StoreWatch {
                         Ok(()) => {
                             let began = Instant::now();
                             let forecast = is_well.then(|| looks.forecast());
-                            publish(&exchange, forecast.filter(Result::is_ok));
+                            publish(&exchange, forecast.and_then(Result::ok).map(Ok));
                             let rest = began.elapsed() * REST_FACTOR;
                             std::thread::sleep(
                                 rest.min(due.saturating_duration_since(Instant::now())),
@@ -86,7 +87,7 @@ impl StoreWatch {
 }
 
 /// Without a `result`, the previous one stays.
-fn publish(exchange: &Exchange, result: Option<Result<CallShare, String>>) {
+fn publish(exchange: &Exchange, result: Option<Result<CallShare, Problem>>) {
     exchange.tell(|shared| {
         shared.call_store = result.or(shared.call_store.take());
         shared.forecast_at = Some(Instant::now());
@@ -94,14 +95,14 @@ fn publish(exchange: &Exchange, result: Option<Result<CallShare, String>>) {
 }
 
 /// Adds the faults that the next start would meet, and the remedy. A start mends all other faults.
-fn judge(look: Result<CallShare, String>) -> Result<CallShare, String> {
-    let restart =
-        |why| format!("{why}; at a moment without calls, run systemctl restart freeswitch");
+fn judge(look: Result<CallShare, String>) -> Result<CallShare, Problem> {
+    let lost = |why| impaired(format!("calls would not be recovered, because {why}"));
     programs::require(&[store::PROGRAM])
         .map_err(|why| why.to_string())
         .and_then(|()| settings::check_recovery())
-        .and(look.map_err(restart))
-        .map_err(|why| impairment::not_recovered(&why))
+        .map_err(lost)?;
+    let step = "at a moment without calls, restart it";
+    look.map_err(|why| lost(why).run(step, "systemctl restart freeswitch"))
 }
 
 /// The store's legs, and when they were read.

@@ -30,8 +30,12 @@ pub(super) fn all(config: &Config, answers: &Answers) -> Vec<Problem> {
             for finding in &report.audit {
                 add(Code::NotReplicated, finding.to_string());
             }
-            for impairment in &report.impairments {
-                add(Code::ServiceImpaired, impairment.clone());
+            for own in report
+                .problems()
+                .iter()
+                .filter(|own| own.is(Code::ServiceImpaired))
+            {
+                add(own.code, own.to_string());
             }
         }
         for cause in causes.iter().filter(|c| c.node.as_ref() == Some(host)) {

@@ -4,7 +4,9 @@
 use std::path::{Path, PathBuf};
 
 use repl_base::system::paths;
+use repl_cluster::admin::Problem;
 use repl_cluster::host::bounded;
+use repl_cluster::manager::admin::impairment::impaired;
 use serde::{Deserialize, Serialize};
 use supervisor::{Check, Probe, Sign, UnitState};
 
@@ -28,7 +30,7 @@ pub(super) enum Phase {
 #[serde(default)]
 pub(super) struct Condition {
     pub(super) phase: Phase,
-    /// Each fault with its remedy.
+    /// Each fault with its remedy. They are texts, because a project's unit of 0.7.0 outlives an update.
     pub(super) faults: Vec<String>,
 }
 
@@ -54,7 +56,7 @@ impl Condition {
 
 /// Shows the upkeep of a project like the upgrade of a package, if it can explain the probe's result.
 /// Returns the projects' faults.
-pub fn apply(check: &mut Check) -> Vec<String> {
+pub fn apply(check: &mut Check) -> Vec<Problem> {
     let mut faults = Vec::new();
     for unit in check
         .units
@@ -77,7 +79,7 @@ pub fn apply(check: &mut Check) -> Vec<String> {
             Phase::Failing if unit.is_essential => unit.state = UnitState::Failed,
             _ => {}
         }
-        faults.extend(condition.faults);
+        faults.extend(condition.faults.into_iter().map(impaired));
     }
     faults
 }
