@@ -30,5 +30,7 @@ for client in helper nbd-client; do
     for n in pbx-b pbx-c pbx-a; do run $n "replctl protect --revert --yes"; done
     has_run pbx-a
 done
-run pbx-a "systemctl stop records && umount /srv/pbx"
+run pbx-a "systemctl stop records && mount -o remount,ro /srv/pbx"
+wait_for 20 "the status marks the mount" status_has pbx-a --all "/srv/pbx .read-only."
+run pbx-a "umount /srv/pbx"
 is_released pbx-a || die "the mount after the revert is not the helper's"

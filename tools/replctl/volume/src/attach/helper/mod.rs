@@ -126,6 +126,16 @@ pub fn mount_for(
     let mut line = Line::of(&source, point, others.chain([MAKE_POINT]), false)?;
     (line.config, line.node) = (config.file.clone(), Some(node.name.clone()));
     take(&line, config, node, &|| false)?;
+    // `mount` would add this record. Without it, a remount erases the option that runs our unmount.
+    let words = [
+        "--fake",
+        "--internal-only",
+        "-t",
+        "replicator",
+        "-o",
+        "_netdev",
+    ];
+    let _ = crate::mount::mount(&words, &[source.as_ref(), point]);
     let file = role_file(&as_it_runs(node).nbd_socket());
     File::create(&file)
         .map(drop)
