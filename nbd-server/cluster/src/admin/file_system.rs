@@ -18,6 +18,8 @@ pub struct FileSystem {
     pub used_inodes: u64,
     /// The free inodes. Both counts are 0 if the file system has no such limit.
     pub available_inodes: u64,
+    /// Whether the file system takes no writes.
+    pub read_only: bool,
 }
 
 impl FileSystem {
@@ -25,6 +27,13 @@ impl FileSystem {
     pub const FILLING_PERCENT: u8 = 80;
     /// From this use on, the node is degraded.
     pub const FULL_PERCENT: u8 = 90;
+
+    /// Returns the mount point for a screen.
+    #[must_use]
+    pub fn place(&self) -> String {
+        let remark = if self.read_only { " (read-only)" } else { "" };
+        format!("{}{remark}", self.mount_point)
+    }
 
     /// Returns the share of the space that is in use.
     #[must_use]

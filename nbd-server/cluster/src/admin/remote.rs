@@ -107,7 +107,9 @@ pub fn greet(
     exchange_hellos(config, from, to, hello, &Choice::of(from, to), timeout).map_err(|failure| {
         match failure {
             Failure::Socket(error) => GreetError::Socket(error),
-            Failure::Refused(why) | Failure::OtherSecret(why) => GreetError::Refused(why),
+            Failure::Refused(why) | Failure::OtherSecret(why) | Failure::NoIdentity(why) => {
+                GreetError::Refused(why)
+            }
             Failure::WrongAddress(wrong) => GreetError::Refused(wrong.to_string()),
         }
     })
@@ -122,6 +124,8 @@ enum Failure {
     Refused(String),
     #[error("{0}")]
     OtherSecret(String),
+    #[error("{0}")]
+    NoIdentity(String),
     #[error(transparent)]
     WrongAddress(#[from] WrongAddress),
 }
@@ -140,7 +144,8 @@ fn exchange_hellos(
     choice: &Choice,
     timeout: Duration,
 ) -> Result<(Stream<TcpStream>, Hello), Failure> {
-    let identity = Identity::load(config, from).map_err(Failure::refused)?;
+    let identity =
+        Identity::load(config, from).map_err(|why| Failure::NoIdentity(why.to_string()))?;
     let hello = Hello {
         encrypts: identity.is_some(),
         ..*hello
@@ -171,7 +176,9 @@ fn exchange_hellos(
                 stream.socket().set_write_timeout(Some(timeout))?;
                 return Ok((stream, answer));
             }
-            Err(failure @ Failure::OtherSecret(_)) => return Err(failure),
+            Err(failure @ (Failure::OtherSecret(_) | Failure::NoIdentity(_))) => {
+                return Err(failure);
+            }
             // A refusal shows that the node runs, which a later silence must not hide.
             Err(failure) if attempts_left == 0 => return Err(refusal.unwrap_or(failure)),
             Err(failure @ Failure::Refused(_)) => refusal = Some(failure),
@@ -251,6 +258,11 @@ fn send_hello(
         Failure::OtherSecret(why) => {
             let mut unanswered = refused(why);
             unanswered.silence.has_other_secret = true;
+            unanswered
+        }
+        Failure::NoIdentity(why) => {
+            let mut unanswered = refused(why);
+            unanswered.silence.lacks_identity = true;
             unanswered
         }
         Failure::WrongAddress(wrong) => {

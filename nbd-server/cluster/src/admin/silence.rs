@@ -43,6 +43,8 @@ pub struct Silence {
     pub wrong_address: Option<WrongAddress>,
     /// Whether the kind is [`SilenceKind::Refused`] because the hosts trust different authorities.
     pub has_other_secret: bool,
+    /// Whether the kind is [`SilenceKind::Refused`] because the asking host cannot load its own secret.
+    pub lacks_identity: bool,
     /// The node whose host could not open a connection. `None` after any other failure.
     pub asked_by: Option<String>,
 }
@@ -55,6 +57,7 @@ impl Silence {
             why,
             wrong_address: None,
             has_other_secret: false,
+            lacks_identity: false,
             asked_by: None,
         }
     }

@@ -230,6 +230,7 @@ impl Judgement {
                 None => Health::Down,
                 Some(name) if cluster.is_service_down(name) => Health::Down,
                 Some(_) if cluster.pacemaker.view().is_some_and(View::is_down) => Health::Down,
+                Some(_) if redundancy.is_some_and(Redundancy::do_writes_wait) => Health::Down,
                 Some(_) if has_fault => Health::Degraded,
                 Some(_) => Health::Ok,
             },

@@ -47,6 +47,10 @@ fn of_nodes(cluster: &ClusterView<'_>, redundancy: Option<&Redundancy<'_>>) -> V
     if !missed_reverts.is_empty() {
         return missed_reverts;
     }
+    // The silence of the other hosts says nothing about them.
+    if let Some(report) = cluster.blind_host() {
+        return Vec::from_iter(of_findings(cluster, report));
+    }
     let primary = cluster.service().serving();
     let mut causes = links::find(cluster, primary);
     causes.extend(votes::find(cluster, primary));

@@ -236,6 +236,17 @@ impl<'a> ClusterView<'a> {
             && self.service().serving().is_none()
     }
 
+    /// Returns the asking host's report, if its node runs but its secret or certificates are unusable.
+    pub(super) fn blind_host(&self) -> Option<&'a Status> {
+        let mut silences = self.names().filter_map(|name| self.silence(name));
+        let host = silences
+            .find(|silence| silence.lacks_identity)?
+            .asked_by
+            .as_ref()?;
+        self.report(host)
+            .filter(|report| report.has(Code::NoRestart))
+    }
+
     /// Whether the nodes that may only be cut off from the asking host are a majority.
     pub(crate) fn has_unseen_majority(&self) -> bool {
         self.is_majority(|name| self.is_away(name) && self.is_silent(name, SilenceKind::NoAnswer))

@@ -138,11 +138,9 @@ pub(super) fn promotion(cluster: &ClusterView<'_>, choice: Choice<'_>) -> Option
         Way::Promotion if cluster.in_maintenance() => {
             cause("no node is promoted during maintenance")
         }
-        Way::Promotion => {
-            let heir = heirs(cluster).next();
-            cause("auto-failover has not promoted a node yet")
-                .with(heir.map(|_| repairs::failover_log(config, host)))
-        }
+        Way::Promotion if heirs(cluster).next().is_none() => cause("no host can start the service"),
+        Way::Promotion => cause("auto-failover has not promoted a node yet")
+            .with([repairs::failover_log(config, host)]),
     })
 }
 

@@ -144,7 +144,7 @@ pub(super) struct Redundancy<'a> {
     pub(super) others: Vec<Standing<'a>>,
     pub(super) quorum: Quorum<&'a str>,
     /// The Primary's own disk does not answer, so commits need a majority of the other copies.
-    pub(super) own_disk_hangs: bool,
+    own_disk_hangs: bool,
 }
 
 impl<'a> Redundancy<'a> {
@@ -206,6 +206,14 @@ impl<'a> Redundancy<'a> {
     pub(super) fn can_commit_with(&self, which: impl Fn(&str) -> bool) -> bool {
         self.quorum
             .survives(|name| name != self.primary && !which(name))
+    }
+
+    /// Whether a disk hangs, without which no write can be committed.
+    pub(super) fn do_writes_wait(&self) -> bool {
+        self.cluster
+            .reports()
+            .any(|report| report.has(Code::DiskHangs))
+            && !self.can_commit_with(|_| true)
     }
 
     /// Returns what keeps a node with a good copy from taking over, worded to follow "NODE is".

@@ -5,7 +5,7 @@ use super::redundancy::Redundancy;
 use super::words::{after, are, list};
 use super::{Unused, outage, pair};
 use crate::admin::Problem;
-use crate::admin::{Code, Role, Suspended};
+use crate::admin::{Code, Role, Status, Suspended};
 use crate::manager::verdict::interruption::Interruption;
 
 /// The verdict's line: who serves, and further clauses, each with the words that lead to it.
@@ -80,6 +80,12 @@ pub(super) fn summary(
 
 fn served(cluster: &ClusterView<'_>, redundancy: &Redundancy<'_>, causes: &[Problem]) -> Summary {
     let primary = redundancy.primary;
+    if let Some(Status { node, .. }) = cluster.blind_host() {
+        return Summary::new(format!("{primary} serves")).and(
+            "; ",
+            format!("{node} cannot ask the other hosts, so run replctl status there"),
+        );
+    }
     let report = cluster.report(primary);
     let is_its_silence = |cause: &Problem| cause.is(Code::Unreachable) && cause.is_of(primary);
     let held = match report.is_some_and(|report| report.suspended == Suspended::User) {
@@ -127,8 +133,8 @@ fn outlook(cluster: &ClusterView<'_>, redundancy: &Redundancy<'_>, subject: &str
     let primary = (!redundancy.has_successor()).then_some(redundancy.primary);
     let names = [primary.as_slice(), &needed].concat().join(" or ");
     let partner = redundancy.quorum.partner_of(redundancy.primary);
-    if redundancy.own_disk_hangs && !redundancy.can_commit_with(|_| true) {
-        format!("writes wait, because the other copies are not a majority: {faults}")
+    if redundancy.do_writes_wait() {
+        format!("writes wait, because the working copies are not a majority: {faults}")
     } else if redundancy.others.is_empty() {
         "it is the only node".to_owned()
     } else if let Some(partner) = partner.filter(|_| faults.is_empty()) {

@@ -212,7 +212,54 @@ fn a_copy_on_a_hung_disk_does_not_count() {
     let text = "a serves; if a or c fails now, I/O stops: b is waiting for its disk";
     hangs("abc", "b").is(Health::Degraded, 0, text);
     assert_eq!(hangs("abcde", "a").verdict().may_fail, Some(1));
-    assert!(hangs("abw", "a").verdict().summary.contains("writes wait"));
+    let mut without_third = hangs("abc", "b");
+    without_third.kill("c");
+    for scene in [hangs("abw", "a"), without_third] {
+        let verdict = scene.verdict();
+        assert!(verdict.summary.contains("writes wait"), "{verdict:#?}");
+        assert_eq!(verdict.health, Health::Down);
+    }
+}
+
+#[test]
+fn a_host_without_its_secret_does_not_blame_the_others() {
+    let mut scene = Scene::new("abc");
+    scene.finds(
+        "c",
+        crate::admin::catalogue::faults::bad_identity("c", "no secret"),
+    );
+    for name in ["a", "b"] {
+        scene.replies[scene.config.node(name).unwrap().0] = Err(Silence {
+            lacks_identity: true,
+            asked_by: Some("c".into()),
+            ..Silence::new(SilenceKind::Refused, "no secret".into())
+        });
+    }
+    let verdict = scene.verdict();
+    assert_eq!(
+        Vec::from_iter(verdict.causes.iter().map(|cause| cause.code)),
+        [Code::NoRestart]
+    );
+    assert!(
+        verdict.summary.starts_with("a serves; c cannot ask"),
+        "{verdict:#?}"
+    );
+}
+
+#[test]
+fn a_lost_address_explains_the_lost_connection() {
+    let mut scene = Scene::new("abc");
+    scene.cut("a", "b");
+    let address = [10, 0, 0, 2].into();
+    scene.finds(
+        "b",
+        crate::admin::catalogue::faults::address_lost("b", address, "/f".as_ref()),
+    );
+    let causes = scene.verdict().causes;
+    assert_eq!(
+        Vec::from_iter(causes.iter().map(|cause| cause.code)),
+        [Code::BadAddress]
+    );
 }
 
 #[test]

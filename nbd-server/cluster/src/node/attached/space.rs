@@ -108,7 +108,7 @@ impl Mounted {
     }
 }
 
-/// Measures repeatedly. Problem the file systems costs far more than that, so their list is kept.
+/// Measures repeatedly. Listing the file systems costs far more than that, so their list is kept.
 pub struct Meter {
     mounts: PathWatch,
     listed: Option<(Instant, Vec<Mounted>)>,
@@ -174,6 +174,7 @@ impl Meter {
                 available_bytes: bytes(found.blocks_available()),
                 used_inodes: found.files().saturating_sub(found.files_free()),
                 available_inodes: found.files_free(),
+                read_only: !mounted.is_writable(),
             };
             Ok((mounted, file_system))
         };

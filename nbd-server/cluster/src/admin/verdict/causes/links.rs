@@ -7,7 +7,9 @@ use crate::admin::quorums::quorum_of;
 use crate::admin::verdict::Urgency;
 use crate::admin::verdict::cluster_view::{ClusterView, ailment, is_connected, outsider, peer};
 use crate::admin::verdict::words::after;
-use crate::admin::{Advice, Code, Connection, Role, Silence, SilenceKind, Status, repairs};
+use crate::admin::{
+    Advice, Code, Connection, Role, Severity, Silence, SilenceKind, Status, repairs,
+};
 use crate::config::{Node, NodeRole};
 
 pub(super) fn find(cluster: &ClusterView<'_>, primary: Option<&str>) -> Vec<Problem> {
@@ -240,7 +242,16 @@ fn cut(cluster: &ClusterView<'_>, one: &Node, other: &Node) -> Option<Problem> {
         let ailment = cluster.report(name).and_then(ailment);
         cluster.is_away(name) || matches!(ailment, Some(Ailment::Failed | Ailment::Conflict))
     };
-    let is_explained = has_stopped(first)
+    let lacks_address = |name| {
+        let mut findings = cluster
+            .report(name)
+            .into_iter()
+            .flat_map(|report| &report.findings);
+        findings.any(|own| own.is(Code::BadAddress) && own.severity != Severity::Notice)
+    };
+    let is_explained = lacks_address(first)
+        || lacks_address(second)
+        || has_stopped(first)
         || has_stopped(second)
         || cluster.rift(first, second).is_some()
         || stands_alone(cluster, one, other).is_some()

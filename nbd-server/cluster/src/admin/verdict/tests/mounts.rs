@@ -22,6 +22,7 @@ pub(super) fn used(bytes: u64, inodes: u64) -> FileSystem {
         available_bytes: 100 - bytes,
         used_inodes: inodes,
         available_inodes: 100 - inodes,
+        read_only: false,
     }
 }
 

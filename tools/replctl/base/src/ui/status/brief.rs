@@ -211,7 +211,7 @@ fn space(answers: &[Asked<'_>], reports: &[&Status]) -> String {
                 used.volume,
                 used.bytes_percent(),
                 bytes(used.available_bytes),
-                used.mount_point,
+                used.place(),
                 report.node
             )
         }));

@@ -16,7 +16,7 @@ pub(super) fn table<'a>(reports: impl IntoIterator<Item = &'a Status>, colour: b
                 plain(bytes(used.available_bytes)),
                 share(used.bytes_percent()),
                 share(used.inodes_percent()),
-                plain(format!("{} on {}", used.mount_point, report.node)),
+                plain(format!("{} on {}", used.place(), report.node)),
             ]
         }));
     }
