@@ -13,6 +13,7 @@ mod places;
 mod processes;
 mod programs;
 mod rules;
+mod settings;
 #[cfg(test)]
 mod tests;
 pub mod watch;
@@ -293,6 +294,7 @@ impl Scene {
                 .process_findings();
             findings.retain(|finding| later.contains(finding));
         }
+        findings.extend(settings::unreadable(self));
         Ok([findings, self.path_findings()?].concat())
     }
 
