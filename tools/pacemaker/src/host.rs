@@ -188,6 +188,15 @@ pub fn check(config: &Config, node: &Node) -> Result<Option<Vec<Problem>>, Failu
     };
     let mut problems = rules::judge(&graph, &site);
     problems.extend(unchecked);
+    // Some admins start Pacemaker by hand on purpose, so the verdict does not count this.
+    if systemd::is_present()
+        && systemd::value(systemd::Property::UnitFileState, "pacemaker.service")? == "disabled"
+    {
+        let text =
+            "Pacemaker does not start at boot, so this host stays out of service after a power cut";
+        let problem = Problem::warning(repl_cluster::admin::Code::RiskyHost, text);
+        problems.push(problem.run("enable it", "systemctl enable corosync pacemaker"));
+    }
     if has_data {
         let lacks = lacking(needs::of(&graph, &agent_path(""))).map_err(Failure::Failed)?;
         problems.extend(lacks.iter().map(|need| need.problem(&node.name)));

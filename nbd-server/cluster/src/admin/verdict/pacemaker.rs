@@ -7,7 +7,7 @@ use crate::admin::Problem;
 use replicator::status::ailment::Ailment;
 
 use super::cluster_view::{ClusterView, is_connected, outsider, peer};
-use super::pacemaker_view::{Pacemaker, is_stopped_on};
+use super::pacemaker_view::{Pacemaker, is_in_minority, is_stopped_on};
 use super::redundancy::Redundancy;
 use super::words::{after, are};
 use super::{Stopping, Urgency};
@@ -192,10 +192,27 @@ pub(super) fn causes(cluster: &ClusterView<'_>, known: &[Problem]) -> Vec<Proble
             _ => Urgency::Notice,
         };
         let host = found.host.as_deref();
-        let text = crate::admin::bounded_line(&found.text);
-        causes.push(
-            Problem::cause(Code::PacemakerBlocks, host, urgency, text).with([found.step.bounded()]),
-        );
+        // To the other hosts, a Pacemaker behind a firewall looks like a stopped one.
+        let is_cut_off = |host: &&str| {
+            found.kind == Kind::Passing
+                && view.has_quorum
+                && cluster.report(host).is_some_and(is_in_minority)
+        };
+        let (text, step) = match host.filter(is_cut_off) {
+            Some(host) => (
+                format!("Corosync on {host} reaches no majority, although Pacemaker runs there"),
+                Advice::run(
+                    host,
+                    "see its links, and open their UDP ports in the firewall",
+                    "corosync-cfgtool -s",
+                ),
+            ),
+            None => (
+                crate::admin::bounded_line(&found.text),
+                found.step.bounded(),
+            ),
+        };
+        causes.push(Problem::cause(Code::PacemakerBlocks, host, urgency, text).with([step]));
     }
     let Some(primary) = cluster.service().serving() else {
         return causes;

@@ -28,6 +28,11 @@ pub(super) fn is_stopped_on(report: &Status) -> bool {
     seen(report) == Some(Err(NoView::Stopped))
 }
 
+/// Whether the host's Pacemaker runs, and has no quorum.
+pub(super) fn is_in_minority(report: &Status) -> bool {
+    seen(report).is_some_and(|seen| seen.is_ok_and(|view| !view.has_quorum))
+}
+
 impl Pacemaker {
     /// Chooses the newest view of the partition that has quorum. `serving` is the node that serves.
     pub(super) fn of<'a>(

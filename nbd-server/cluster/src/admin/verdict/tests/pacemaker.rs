@@ -41,6 +41,14 @@ fn scene(view: View) -> Scene {
 }
 
 #[test]
+fn a_pacemaker_that_runs_without_the_others_is_not_started_again() {
+    let mut scene = scene(view(None, &[("c", Kind::Passing)]));
+    assert_eq!(scene.commands(), ["a# free c"]);
+    tell(&mut scene, "c", Ok(View::default()));
+    assert_eq!(scene.commands(), ["c# corosync-cfgtool -s"]);
+}
+
+#[test]
 fn a_stop_waits_only_for_an_obstacle_that_passes_by_itself() {
     use Kind::{Failure, NoFence, Order, Passing};
     for (heir, obstacles, health, stop) in [
