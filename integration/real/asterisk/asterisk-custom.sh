@@ -121,7 +121,7 @@ the_plan_names_the_local_parts() {
     run pbx-b "rm /usr/local/bin/psql && mkdir /opt/music"
     wait_for 30 "the hosts are equal" on pbx-a "replctl status --all | grep '^pbx is ok' > /dev/null"
     run pbx-b "mv /usr/lib/postgresql/$postgresql/bin/postgres ."
-    wait_for 20 "the verdict misses PostgreSQL" on pbx-a "replctl status --all | grep 'postgres has version $postgresql.* but none on pbx-b' > /dev/null"
+    wait_for 20 "the verdict misses PostgreSQL" on pbx-a "replctl status --all | grep 'postgres has version $postgresql.* but none runs on pbx-b' > /dev/null"
     run pbx-b "mv postgres /usr/lib/postgresql/$postgresql/bin/"
     wait_for 30 "PostgreSQL is back" on pbx-a "replctl status --all | grep '^pbx is ok' > /dev/null"
     run pbx-a "replctl protect > again && ! grep Warning again && ! replctl check | grep other-settings"

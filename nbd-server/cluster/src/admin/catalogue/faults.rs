@@ -392,7 +392,7 @@ pub fn not_replicated(node: &str, found: &Problem) -> Problem {
 
 /// This host lacks a unit or a network of `[service]`.
 pub fn service_unfit(node: &str, found: Problem) -> Problem {
-    let text = format!("{node} could not start the service: {}", found.text);
+    let text = format!("the service cannot start on {node}: {}", found.text);
     Problem::warning(Code::ServiceUnfit, text)
         .with(found.advice)
         .on(node)

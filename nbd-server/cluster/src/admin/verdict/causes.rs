@@ -66,6 +66,7 @@ fn of_nodes(cluster: &ClusterView<'_>, redundancy: Option<&Redundancy<'_>>) -> V
             }
         }
     }
+    causes.retain(|cause| !links::is_other_end(cluster, cause));
     causes.extend(rewind::find(cluster, primary));
     causes.extend(orders::find(cluster, primary));
     if let Some(redundancy) = redundancy {

@@ -247,6 +247,34 @@ fn a_host_without_its_secret_does_not_blame_the_others() {
 }
 
 #[test]
+fn a_lost_cable_is_the_fault_of_the_host_that_has_lost_all_its_paths() {
+    use crate::admin::paths::{PathState, PathStatus};
+    let mut scene = Scene::new("abc");
+    for (name, peers) in [("a", "c"), ("b", "c"), ("c", "ab")] {
+        let path = |peer: char| PathStatus {
+            peer: peer.into(),
+            address: String::new(),
+            in_use: false,
+            state: PathState::NoAnswer,
+            has_worked: true,
+            reason: None,
+        };
+        scene.report(name).paths = peers.chars().map(path).collect();
+        scene.finds(
+            name,
+            Problem::warning(Code::PathLost, name)
+                .on(name)
+                .fix("check the cable"),
+        );
+    }
+    let causes = scene.verdict().causes;
+    assert_eq!(
+        Vec::from_iter(causes.iter().map(|cause| &*cause.text)),
+        ["c"]
+    );
+}
+
+#[test]
 fn a_lost_address_explains_the_lost_connection() {
     let mut scene = Scene::new("abc");
     scene.cut("a", "b");

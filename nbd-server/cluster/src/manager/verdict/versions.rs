@@ -104,8 +104,15 @@ pub(crate) fn other_versions(
                 "install the same release on both hosts".to_owned(),
             ),
         };
-        let text =
-            format!("{program} has version {runs} on {active}, but {other} on {standby}{effect}");
+        // A server that cannot run reports no version either.
+        let place = if other == NOT_INSTALLED {
+            "runs on"
+        } else {
+            "on"
+        };
+        let text = format!(
+            "{program} has version {runs} on {active}, but {other} {place} {standby}{effect}"
+        );
         let step = Advice::manual(host, &remedy);
         Some(Problem::difference(standby, Code::OtherSettings, harm, text).with([step]))
     };

@@ -135,6 +135,11 @@ pub fn run(config: &Config, here: &Node, args: &MoveArgs) -> Result<(), Failure>
         eprintln!("replctl: {to} is Primary; the service starts there with replctl service start");
     } else {
         eprintln!("replctl: the service runs on {to}");
+        let now = nodes.ask();
+        let report = now.get(to).ok().and_then(|node| node.report());
+        for problem in report.iter().flat_map(|report| report.problems()) {
+            eprintln!("replctl: warning: on {to}, {problem}");
+        }
     }
     Ok(())
 }

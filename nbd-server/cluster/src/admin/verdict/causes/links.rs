@@ -1,5 +1,7 @@
 //! The causes for nodes that do not answer, and for missing connections between nodes.
 
+use std::collections::BTreeSet;
+
 use crate::admin::Problem;
 use replicator::status::ailment::Ailment;
 
@@ -36,6 +38,24 @@ pub(super) fn find(cluster: &ClusterView<'_>, primary: Option<&str>) -> Vec<Prob
         }
     }
     causes
+}
+
+/// Whether a node has lost paths only to one peer, which has lost paths to others too. The fault is
+/// then at that peer.
+pub(super) fn is_other_end(cluster: &ClusterView<'_>, cause: &Problem) -> bool {
+    let lost = |name: &str| {
+        let report = cluster
+            .report(name)
+            .filter(|report| report.has(Code::PathLost));
+        let paths = report.into_iter().flat_map(|report| &report.paths);
+        let lost = paths.filter(|path| path.has_worked && path.state.is_fault());
+        BTreeSet::from_iter(lost.map(|path| &*path.peer))
+    };
+    let node = cause.node.as_deref().filter(|_| cause.is(Code::PathLost));
+    node.is_some_and(|node| match Vec::from_iter(lost(node))[..] {
+        [peer] => lost(peer).len() > 1 && lost(peer).contains(node),
+        _ => false,
+    })
 }
 
 /// A host that has reached another node than the one that it dialled or queried.
