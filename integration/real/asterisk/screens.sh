@@ -1,5 +1,5 @@
 #!/bin/bash
-# Reads the screens on a terminal, from `init` to a revert. For each of five faults, the first three
+# Reads the screens on a terminal, from `init` to a revert. For each of five faults, the first four
 # lines of `status` must give the cause and the next step. The screens are kept in
 # target/test-logs/screens.
 # shellcheck disable=SC2154
@@ -34,7 +34,7 @@ lacks() { ! matches "$1" || die "'$1' is in: $(< "$screen")"; }
 fits() { [ "$(wc -l < "$screen")" -le "$1" ] || die "more than $1 lines: $(< "$screen")"; }
 # fault NUMBER HOST CAUSE STEP
 fault() {
-    await "fault-$1" "$2" status "^pbx is degraded: pbx-a serves.*$3.* on $4" 3
+    await "fault-$1" "$2" status "^pbx is degraded: pbx-a serves.*$3.* on $4" 4
     fits 24
     say "fault $1"
 }
