@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 const OWNERS: [&str; 5] = [
     "nbd-server/cluster/servers/",
     "tools/manager/service/src/protocols",
-    "tools/manager/service/src/audit/asterisk.rs",
+    "tools/manager/service/src/audit/asterisk",
     "tools/manager/failover/src/declared/recovery",
     "tools/manager/protect/src/protect/freeswitch.rs",
 ];

@@ -13,7 +13,6 @@ mod places;
 mod processes;
 mod programs;
 mod rules;
-mod settings;
 #[cfg(test)]
 mod tests;
 pub mod watch;
@@ -294,7 +293,7 @@ impl Scene {
                 .process_findings();
             findings.retain(|finding| later.contains(finding));
         }
-        findings.extend(settings::unreadable(self));
+        findings.extend(asterisk::settings::unreadable(self));
         Ok([findings, self.path_findings()?].concat())
     }
 

@@ -7,6 +7,8 @@
 //! FreePBX's pm2 daemon gets the same treatment. It stays in the session that first needed it, and
 //! `fwconsole stop` does not end it.
 
+pub(super) mod settings;
+
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;

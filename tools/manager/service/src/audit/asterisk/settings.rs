@@ -9,11 +9,11 @@ use repl_cluster::host::shell::quoted;
 use rustix::fs::getxattr;
 use servers::asterisk::CONFIG;
 
-use super::asterisk::{Launch, is_ours};
-use super::{Problem, Scene, Stance, finding};
+use super::{Launch, is_ours};
+use crate::audit::{Problem, Scene, Stance, finding};
 
 /// Returns a finding for the first such file.
-pub(super) fn unreadable(scene: &Scene) -> Option<Problem> {
+pub(in crate::audit) fn unreadable(scene: &Scene) -> Option<Problem> {
     let (declared, host) = (&scene.subject.declared, &scene.layout.table);
     let server = scene.processes.iter().find(|process| {
         scene.subject.stance == Stance::Active
