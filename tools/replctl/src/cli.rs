@@ -353,7 +353,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             lost_points::warn_of_own(config, node);
             storage::warn_of_foreign_stores(config, node);
             confirm::invalidate(&config.resource, &node.name)?;
-            storage::require_room_for_copy(config, node, &node.name, &node.name)?;
+            storage::require_room_for_copy(config, node, &node.name, &node.name, false)?;
             invalidate(node, force, timeout * 1000)
         }
         Verb::Status {
@@ -442,7 +442,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         }
         Verb::Return { peer, timeout } => {
             let peer = known_peer(config, node, peer)?;
-            storage::require_room_for_copy(config, node, &peer, &config.resource)?;
+            storage::require_room_for_copy(config, node, &peer, &config.resource, true)?;
             let request = Request::Return {
                 peer: peer.clone(),
                 timeout_ms: timeout * 1000,
@@ -453,7 +453,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             let peer = known_peer(config, node, peer)?;
             repl_drbd::refuse_early_witness(config, node, &peer)?;
             confirm::replace(&peer)?;
-            storage::require_room_for_copy(config, node, &peer, &config.resource)?;
+            storage::require_room_for_copy(config, node, &peer, &config.resource, false)?;
             let request = Request::Replace {
                 peer: peer.clone(),
                 timeout_ms: timeout * 1000,

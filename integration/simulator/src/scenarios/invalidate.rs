@@ -69,6 +69,32 @@ pub(super) fn a_resync_in_place_is_inconsistent_until_it_completes() {
 }
 
 #[test]
+fn a_blank_node_is_filled_without_a_stage_through_a_crash_at_any_time() {
+    for step in in_shard(0..24) {
+        let mut c = serving(step, Options::default());
+        c.crash(C, POWER);
+        c.wipe(C);
+        for round in 0..40 {
+            c.must_write(A, 0, 20 + round % 5 * 50, 150);
+        }
+        c.nodes[C].io.stage_full = true;
+        c.nodes[C].io.slow[STORE] = 50;
+        c.restart(C);
+        c.run_for(SECOND);
+        let (deadline, peer) = (c.deadline(A, 60 * SECOND), node_id(C));
+        c.admin(A, AdminCommand::Replace { peer, deadline });
+        assert!(c.run_until(10 * SECOND, |c| c.nodes[C].resync.in_place));
+        c.run_for(step * SECOND / 100);
+        c.crash(C, POWER);
+        c.nodes[C].io.slow[STORE] = 1;
+        c.restart(C);
+        c.until_follows(A, C);
+        c.crash(A, POWER);
+        c.finish_on(C);
+    }
+}
+
+#[test]
 fn a_resync_in_place_keeps_a_journal_that_was_never_applied() {
     // C crashes after acknowledging the first record, before it learns that the record is
     // committed.

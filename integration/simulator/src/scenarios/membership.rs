@@ -728,13 +728,11 @@ fn in_a_two_node_cluster_a_merging_node_is_not_yet_a_member() {
         c.crash(B, KILL);
         c.run_for(2 * SECOND);
         assert_eq!(c.confirm_stopped(A, B), Ok(()));
-        c.must_write(A, 0, 9, 2);
-        c.wipe(B);
+        super::resync::fill_the_journal(&mut c, A);
         c.nodes[B].io.slow[STORE] = 2000;
         c.restart(B);
-        c.run_for(2 * SECOND);
         let (deadline, peer) = (c.deadline(A, 60 * SECOND), node_id(B));
-        let id = c.admin(A, AdminCommand::Replace { peer, deadline });
+        let id = c.admin(A, AdminCommand::Return { peer, deadline });
         assert!(c.run_until(20 * SECOND, |c| c.nodes[B].resync.merging.is_some()));
         // Write more than B's journal holds while B merges.
         super::resync::fill_the_journal(&mut c, A);

@@ -18,8 +18,8 @@
 //! restarts the log after it. The stage is then *merged* into the stores. A merge needs no peer,
 //! and can be repeated after a crash.
 //!
-//! Without space for a stage, or on stores that are only a seed, the resync writes *in place*. The
-//! node is inconsistent until it ends.
+//! Without space for a stage, or on stores that are blank or only a seed, the resync writes *in
+//! place*. The node is inconsistent until it ends.
 
 mod finish;
 mod pull;
@@ -368,16 +368,24 @@ impl Resync {
                 || transfer.base == cx.disk.log().applied_id().seq,
             "the stage matches the stores"
         );
-        let may_go_in_place =
-            cx.env.config().without_room == WithoutRoom::InPlace && !cx.is_candidate;
-        if transfer.stage_was_full && may_go_in_place && !transfer.is_in_place {
+        let lacks_room =
+            transfer.stage_was_full && cx.env.config().without_room == WithoutRoom::InPlace;
+        // A node without a record has no image that a stage could protect.
+        let is_blank = transfer.is_empty() && cx.disk.log().tail().id == RecordId::NONE;
+        if (lacks_room || is_blank) && !cx.is_candidate && !transfer.is_in_place {
             // The superblock write records the end of the log, so the whole log must be durable
             // first.
             if cx.disk.journal_is_durable() {
-                cx.env.error(
-                    "there is no space to stage the resync: writing directly to the stores. This \
-                     node is Inconsistent and cannot be promoted until the resync is complete",
-                );
+                match is_blank {
+                    true => cx
+                        .env
+                        .info("this node is blank: the resync fills its stores directly"),
+                    false => cx.env.error(
+                        "there is no space to stage the resync: writing directly to the stores. \
+                         This node is Inconsistent and cannot be promoted until the resync is \
+                         complete",
+                    ),
+                }
                 self.switch_to_in_place(cx);
             }
         } else if !transfer.is_empty() {

@@ -119,12 +119,13 @@ pub(super) fn require_room_for_copy(
     node: &Node,
     target: &str,
     name: &str,
+    is_staged: bool,
 ) -> Result<(), Failure> {
     let report = requests::optional_report(node);
     let primary = report.and_then(|report| report.primary);
     let source = primary.and_then(|name| Some(config.node(&name).ok()?.1));
     let source = source.filter(|source| source.name != target);
-    let survey = Survey::for_copy(config, node, source, config.node(target)?.1);
+    let survey = Survey::for_copy(config, node, source, config.node(target)?.1, is_staged);
     match survey.refusal() {
         Some(why) => confirm::copy_without_room(name, &why)?,
         None => survey.warn(),

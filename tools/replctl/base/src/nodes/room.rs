@@ -56,13 +56,20 @@ impl Survey {
         Self::of(config, me, &config.nodes, |_| with_data(data.clone()))
     }
 
-    /// Asks `target` for the room for a copy of the stores of `source`.
-    pub fn for_copy(config: &Config, me: &Node, source: Option<&Node>, target: &Node) -> Self {
+    /// Asks `target` for the room for a copy of the stores of `source`. A copy `is_staged` if the target
+    /// has data to keep meanwhile.
+    pub fn for_copy(
+        config: &Config,
+        me: &Node,
+        source: Option<&Node>,
+        target: &Node,
+        is_staged: bool,
+    ) -> Self {
         let source = source.and_then(|source| ask(config, me, source, Need::default()).ok());
         let used = source.unwrap_or_default().used_bytes.into_iter();
         let data = BTreeMap::from_iter(used.map(|(name, bytes)| (name, Data::Contents { bytes })));
         let need = |_: &Node| Need {
-            is_staged: true,
+            is_staged,
             ..with_data(data.clone())
         };
         Self::of(config, me, [target], need)
