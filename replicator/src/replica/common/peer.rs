@@ -493,7 +493,11 @@ impl Peer {
         if progress.acked == Seq(0) {
             progress.window_start = position;
         }
-        (progress.feed, progress.staging) = (feed, None);
+        // The last answer is from before the merge, and must not let the peer pass for ready.
+        if progress.staging.take().is_some() {
+            progress.applied = Seq(0);
+        }
+        progress.feed = feed;
         self.fall_behind(tail);
     }
 
