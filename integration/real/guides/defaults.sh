@@ -91,7 +91,7 @@ hidden_mounts() {
 }
 
 hidden_store() {
-    run pbx-a "replctl init other --node pbx-a=10.0.0.1:7799 --node pbx-b=10.0.0.2:7799 --volume data=48MiB"
+    run pbx-a "replctl init other --node pbx-a=10.0.0.1:7799 --node pbx-b=10.0.0.2:7799 --volume data=48MiB --journal 16MiB"
     run pbx-a "sed -i 's,^size = \"48MiB\",&\nstore = \"/root/data.img\",' /etc/replicator/other.toml && truncate -s 48M /root/data.img"
     accepted pbx-a "replctl --config /etc/replicator/other.toml create --adopt"
     expect_text "/root/data.img is hidden in the sandbox"
