@@ -493,11 +493,7 @@ impl Peer {
         if progress.acked == Seq(0) {
             progress.window_start = position;
         }
-        // The last answer is from before the merge, and must not let the peer pass for ready.
-        if progress.staging.take().is_some() {
-            progress.applied = Seq(0);
-        }
-        progress.feed = feed;
+        (progress.feed, progress.staging) = (feed, None);
         self.fall_behind(tail);
     }
 
@@ -591,7 +587,14 @@ impl Peer {
     pub(crate) fn on_ack(&mut self, seq: Seq, end: Option<Tail>, tail: Tail, now: Time) {
         let progress = &mut self.link.progress;
         // An acknowledgement of the staged records shows that the resync is complete.
-        progress.staging.take_if(|staging| seq >= staging.through);
+        if progress
+            .staging
+            .take_if(|staging| seq >= staging.through)
+            .is_some()
+        {
+            // The merge begins now, and the last heartbeat's answer is from before it.
+            progress.applied = Seq(0);
+        }
         if seq > progress.acked {
             (progress.acked, self.advanced_at) = (seq, now);
         }
