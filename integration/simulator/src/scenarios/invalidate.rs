@@ -88,6 +88,7 @@ fn a_blank_node_is_filled_without_a_stage_through_a_crash_at_any_time() {
         c.crash(C, POWER);
         c.nodes[C].io.slow[STORE] = 1;
         c.restart(C);
+        c.until_follows(A, C);
         c.until_membership(A, C, Membership::Full);
         c.must_write(A, 0, 0, 8);
         c.until_caught_up(A);
