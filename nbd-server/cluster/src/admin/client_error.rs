@@ -87,7 +87,9 @@ fn absent(path: &Path, error: &io::Error) -> String {
         }
         _ => format!("cannot be opened ({error})"),
     };
-    format!("repld is not running: {path} {why}; start repld for this node")
+    format!(
+        "repld is not running: {path} {why}; start repld for this node, and if that fails, run replctl check"
+    )
 }
 
 fn remedy(same_resource: bool, node: &str, found: &str) -> String {

@@ -299,7 +299,8 @@ pub fn address_lost(node: &str, address: IpAddr, config_file: &Path) -> Problem 
     let text =
         format!("{node} no longer has its address {address}, so other nodes cannot connect to it");
     let remedy = format!(
-        "give {node} that address again, or set its new address in {} on every host and restart repld",
+        "give {node} that address again, or replace it in {} on every host, also in keys such as \
+         nbd_listen, and restart repld",
         config_file.display()
     );
     Problem::warning(Code::BadAddress, text).fix(remedy)

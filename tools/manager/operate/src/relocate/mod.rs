@@ -137,8 +137,12 @@ pub fn run(config: &Config, here: &Node, args: &MoveArgs) -> Result<(), Failure>
         eprintln!("replctl: the service runs on {to}");
         let now = nodes.ask();
         let report = now.get(to).ok().and_then(|node| node.report());
-        for problem in report.iter().flat_map(|report| report.problems()) {
+        let problems = report.map(|report| report.problems()).unwrap_or_default();
+        for problem in &problems {
             eprintln!("replctl: warning: on {to}, {problem}");
+        }
+        if let Some(home) = source.filter(|home| home.name() != to && !problems.is_empty()) {
+            eprintln!("replctl: to go back, run replctl move {}", home.name());
         }
     }
     Ok(())

@@ -116,9 +116,13 @@ fn verdict_and_causes(resource: &str, verdict: &Judgement, colour: bool) -> (Pag
     if let Some(at) = repair.filter(|at| causes[*at].advice[0].loses.is_none()) {
         causes[..=at].rotate_right(1);
     }
-    // The verdict counts on a standby whose difference does not prevent a start.
-    let differs = verdict.faults().any(|cause| cause.is(Code::OtherSettings));
-    let limit = (differs && verdict.has_successor).then_some(", apart from the difference below");
+    // The verdict counts on a standby that can start the service, even without some of its files.
+    let limit = verdict.faults().find_map(|cause| match cause.code {
+        Code::OtherSettings => Some(", apart from the difference below"),
+        Code::NotReplicated => Some(", apart from the fault below"),
+        _ => None,
+    });
+    let limit = limit.filter(|_| verdict.has_successor);
     let head = headline(resource, verdict, colour);
     page.add(&format!(
         "{}{}\n",

@@ -72,6 +72,14 @@ pbx is ok: pbx-a serves; the disk survives the loss of any one node; failover ne
 }
 
 #[test]
+fn the_outlook_excepts_what_a_failover_would_lack() {
+    let lost = Problem::warning(Code::NotReplicated, "a file is local").sparing();
+    let text = screen(|reports| reports[0].findings = vec![lost.on("pbx-a").fix("move it")]);
+    let head = text.lines().next().unwrap();
+    assert!(head.ends_with(", apart from the fault below"), "{text}");
+}
+
+#[test]
 fn the_effect_comes_first_and_then_the_first_fault_that_has_a_step() {
     let text = screen(|reports| {
         let fault = |text| Problem::warning(Code::BackupFailed, text);
