@@ -3,5 +3,5 @@
 at_end "on $active 'rm -f /etc/asterisk/closed.conf'"
 run "$active" "install -m 600 /dev/null /etc/asterisk/closed.conf"
 shows "$active" "replctl check" "Asterisk may not read .*closed.conf" || die "check does not name the file"
-run "$active" "$(grep -om 1 'chgrp .*g+r [^ ]*' "$T/said.log")"
+run "$active" "$(grep -om 1 'chown -h [0-9]* [^ ]*' "$T/said.log")"
 ! shows "$active" "replctl check" "closed.conf" || die "the step has not helped"

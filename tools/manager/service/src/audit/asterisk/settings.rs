@@ -32,10 +32,9 @@ pub(in crate::audit) fn unreadable(scene: &Scene) -> Option<Problem> {
     let text =
         format!("Asterisk may not read {file:?}, so it would lack those settings after a failover");
     let name = quoted(&file.to_string_lossy());
-    Some(finding(text, "").run(
-        "let it read the file",
-        format!("chgrp -h {fgid} {name} && chmod g+r {name}"),
-    ))
+    // Unlike `chmod`, this follows no link that the server's account puts in the file's place.
+    let command = format!("chown -h {fuid} {name}");
+    Some(finding(text, "").run("let it read the file", command))
 }
 
 fn closed_to(dir: &Path, user: u32, groups: &[u32]) -> Option<PathBuf> {
