@@ -18,6 +18,7 @@ mod tests;
 pub mod watch;
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
 use std::time::Duration;
@@ -294,7 +295,16 @@ impl Scene {
             findings.retain(|finding| later.contains(finding));
         }
         findings.extend(asterisk::settings::unreadable(self));
+        findings.extend(self.closed_scratch());
         Ok([findings, self.path_findings()?].concat())
+    }
+
+    /// A database does not start without `/tmp`. On the active host, its unit shows that fault.
+    fn closed_scratch(&self) -> Option<Problem> {
+        let mode = std::fs::metadata("/tmp").ok()?.mode();
+        let text = "only root can write to /tmp, so a server may not start after a failover";
+        (self.subject.stance == Stance::Standby && mode & 0o003 != 0o003)
+            .then(|| finding(text, "").run("open it to all accounts", "chmod 1777 /tmp"))
     }
 
     fn path_findings(&self) -> Result<Vec<Problem>, String> {
