@@ -31,7 +31,13 @@ pub(super) fn check(config: &Config, node: &Node) -> Vec<Outcome> {
                 IdentityError::Missing { .. } => Code::NoSecret,
                 _ => Code::BadCertificate,
             };
-            return vec![Err(Problem::failure(code, error.to_string()))];
+            let problem = Problem::failure(code, error.to_string());
+            return vec![Err(match error {
+                IdentityError::Secret { .. } => {
+                    problem.fix("copy that file from another data host")
+                }
+                _ => problem,
+            })];
         }
     };
     if let Some(identity) = &identity {
@@ -97,6 +103,14 @@ pub(super) fn check(config: &Config, node: &Node) -> Vec<Outcome> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_empty_secret_has_a_step() {
+        let site = repl_testing::Site::new("a");
+        std::fs::write(site.path("pbx.secret"), "").unwrap();
+        let problem = check(&site.config, site.node()).remove(0).unwrap_err();
+        assert_eq!(problem.remedy(), "copy that file from another data host");
+    }
 
     #[test]
     fn a_secret_that_only_its_group_can_read_is_open_too() {
