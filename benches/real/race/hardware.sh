@@ -3,6 +3,7 @@
 
 port_a=7790 port_b=7791 port_c=7792
 disks=/sys/kernel/config/nullb
+disk_mib=1024
 
 set_up_kernel() {
     for module in crc32c-intel ext4 nbd sch_netem sch_prio cls_u32; do must modprobe $module; done
@@ -31,7 +32,7 @@ add_disk() {
         *) fail "no disk $2" ;;
     esac
     mkdir "$disks/disk-$1"
-    for setting in size=1024 blocksize=4096 memory_backed=1 discard=1 fua=0 cache_size=$cache_mib mbps=$disk_mib_per_s max_sectors=512 \
+    for setting in size=$disk_mib blocksize=4096 memory_backed=1 discard=1 fua=0 cache_size=$cache_mib mbps=$disk_mib_per_s max_sectors=512 \
         hw_queue_depth=$queue_depth irqmode=$((command_us > 0 ? 2 : 1)) completion_nsec=$((command_us * 1000)) power=1; do
         echo "${setting#*=}" > "$disks/disk-$1/${setting%=*}" || fail "$setting"
     done

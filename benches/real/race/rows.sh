@@ -58,7 +58,7 @@ row_writers() {
     start_writers 32 1gbit slow slow
     measure_writers writers-1 1 1300
     measure_writers writers-2 2 2600
-    measure_writers writers 4
+    for _ in $(each_round); do measure_writers writers 4; done
     for writers in 16 32; do measure_writers writers-$writers $writers; done
 }
 
