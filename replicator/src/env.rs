@@ -11,6 +11,7 @@ pub(crate) use self::disk_time::{Background, DataFile, Target, Work};
 pub(crate) use self::tickets::For;
 
 use self::disk_time::DiskTime;
+pub(crate) use self::disk_time::OPERATION_BLOCKS;
 use self::rereads::Rereads;
 use self::tickets::Tickets;
 use crate::checksum::mix;

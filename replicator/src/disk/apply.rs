@@ -6,7 +6,7 @@
 
 use super::job::Next;
 use super::undo::SHRUNK;
-use super::writeback::{BLOCKS_MAX, Backlog, PAUSE_NS, RECORDS_MAX, Writeback};
+use super::writeback::{BLOCKS_MAX, Backlog, RECORDS_MAX, Writeback};
 use super::{Disk, LoadFor};
 use crate::env::{Background, DataFile, Env, For};
 use crate::io::{DiskOp, PARTS_MAX, Parts};
@@ -25,6 +25,9 @@ const WINDOW_BLOCKS_MAX: u64 = BLOCKS_MAX;
 
 /// The most blocks in one store write (2 MiB).
 const WRITE_BLOCKS_MAX: u64 = 512;
+
+/// The most store operations in flight.
+const WRITES_MAX: u32 = 32;
 
 /// The most concurrent journal reads for an apply. These reads are large, and delay journal writes.
 const WINDOW_LOADS_MAX: usize = 2;
@@ -59,8 +62,6 @@ pub(super) struct Applier {
     /// The value of `end` for which `plan` was built.
     plan_end: Option<u64>,
     phase: Phase,
-    /// The most old blocks that the window has to save.
-    old_blocks: u64,
     /// The old blocks that were saved so far.
     saved_blocks: u64,
     /// The blocks of the plan's large writes.
@@ -103,7 +104,6 @@ impl Applier {
             plan: ExtentMap::with_capacity(2 * WINDOW_RECORDS_MAX + 2),
             plan_end: None,
             phase: Phase::Write,
-            old_blocks: 0,
             saved_blocks: 0,
             large_blocks: 0,
             cursor: None,
@@ -365,6 +365,7 @@ impl<M: Memory> Disk<M> {
         // The batches to be read back must fit into their memory share, or the window would wait
         // forever.
         let load_blocks_max = env.memory().total_blocks(Purpose::Apply);
+        let records_max = self.window_records_max().min(WINDOW_RECORDS_MAX);
         let (mut end, mut records, mut blocks, mut load_blocks) = (from, 0, 0, 0);
         while end < to {
             let entry = log.entry(end).expect("unapplied entries are in the log");
@@ -373,7 +374,7 @@ impl<M: Memory> Disk<M> {
             if entry.buffer.is_none() {
                 load_blocks += entry.blocks;
             }
-            let full = records > WINDOW_RECORDS_MAX
+            let full = records > records_max
                 || blocks > WINDOW_BLOCKS_MAX
                 || load_blocks > load_blocks_max;
             if full && end > from {
@@ -381,8 +382,7 @@ impl<M: Memory> Disk<M> {
             }
             end += 1;
         }
-        (end, self.applier.old_blocks) = self.end_for_undo(end);
-        self.open_window(end, Phase::Save, env.now());
+        self.open_window(self.end_for_undo(end), Phase::Save, env.now());
         None
     }
 
@@ -395,30 +395,24 @@ impl<M: Memory> Disk<M> {
         applier.cursor = None;
         applier.written = 0;
         applier.touched = 0;
-        let behind = self.note_backlog(now);
-        self.applier.writeback.begin_window(behind, now);
+        self.note_backlog(now);
+        self.applier.writeback.begin_window(now);
     }
 
-    /// Returns the committed records after the open window, and reports them to `Writeback`.
-    fn note_backlog(&mut self, now: Time) -> Backlog {
+    /// Reports the committed records after the open window to `Writeback`.
+    fn note_backlog(&mut self, now: Time) {
         let end = self.applier.end;
         let to = self.committed_number(self.committed).max(end);
         let behind = backlog(&self.log, end, to);
         self.applier.writeback.note_committed(to, behind, now);
-        behind
-    }
-
-    /// Whether another job, an operator or a slowed write waits for the open window.
-    fn is_window_awaited(&self) -> bool {
-        !self.queue.is_empty() || self.is_urgent() || self.applier.stop_at.is_some()
     }
 
     /// Shortens a window so that it ends with its first bookmark, and has a limited number of old
     /// blocks to save (U5, U9). A trim is small in the journal, but may have gigabytes to save.
-    /// Returns the window's end, and the most old blocks that it has.
-    fn end_for_undo(&self, end: u64) -> (u64, u64) {
+    /// Returns the window's end.
+    fn end_for_undo(&self, end: u64) -> u64 {
         let Some(blocks_max) = self.undo.window_blocks_max() else {
-            return (end, 0);
+            return end;
         };
         let mut blocks = 0;
         for (number, _, record) in self.log.unapplied_records(end) {
@@ -435,10 +429,10 @@ impl<M: Memory> Disk<M> {
                 _ => {}
             }
             if record.is_bookmark() || blocks >= blocks_max.min(WINDOW_BLOCKS_MAX) {
-                return (number + 1, blocks);
+                return number + 1;
             }
         }
-        (end, blocks)
+        end
     }
 
     /// Applies the next record, a volumes record, in its own window. The stores must already have
@@ -453,7 +447,7 @@ impl<M: Memory> Disk<M> {
         self.submit_next(super::Job::Apply);
     }
 
-    /// Issues the window's store writes as far as the write-back budget allows, and counts them in
+    /// Issues the window's store writes as far as the disk has room, and counts them in
     /// `in_flight`. Returns `true` once all writes have been issued.
     pub(super) fn write_window(
         &mut self,
@@ -462,38 +456,16 @@ impl<M: Memory> Disk<M> {
         retry_at: &mut Option<Time>,
     ) -> bool {
         let now = env.now();
-        let was_preparing = self.applier.phase != Phase::Write;
-        if was_preparing && !self.prepare_window(env, retry_at) {
+        self.note_backlog(now);
+        if !self.prepare_window(env, retry_at) {
             return false;
         }
-        let (behind, is_awaited) = (self.note_backlog(now), self.is_window_awaited());
         let (log, applier) = (&self.log, &mut self.applier);
-        if was_preparing {
-            applier.plan(log);
-            applier.writeback.begin_apply(behind, now);
-        }
-        applier.writeback.note_in_flight(*in_flight, now);
-        let extents = applier.plan.len();
-        let allowed = applier
-            .writeback
-            .budget(behind, extents, *in_flight, is_awaited, now);
-        let Some((due, writes_max)) = allowed else {
-            if *in_flight == 0 {
-                *retry_at = Some(now.after(PAUSE_NS));
-            }
-            return false;
-        };
+        applier.plan(log);
         while let Some(first) = applier.cursor {
-            if applier.written >= due {
-                applier.writeback.pause(now);
-                if *in_flight == 0 {
-                    *retry_at = Some(now.after(PAUSE_NS));
-                }
-                return false;
-            }
             let file = DataFile::Store(first.volume);
             let has_room =
-                *in_flight < writes_max && env.disk_time().has_room(Background::Job, file);
+                *in_flight < WRITES_MAX && env.disk_time().has_room(Background::Job, file);
             if !has_room && !planted!(UnboundedApply) {
                 return false;
             }
@@ -516,25 +488,24 @@ impl<M: Memory> Disk<M> {
             applier.writeback.note_started(now);
             *in_flight += 1;
         }
+        if *in_flight == 0 {
+            applier.writeback.end_writes(now);
+        }
         true
     }
 
     /// Takes the window through the phases before its writes. Returns `true` once these may start.
     fn prepare_window(&mut self, env: &mut Env<M>, retry_at: &mut Option<Time>) -> bool {
-        let mut pace = None;
         if self.applier.phase == Phase::Save && self.undo.is_active() {
             self.applier.plan(&self.log);
             if let Some(blocks) = self.undo.saved_blocks() {
                 self.applier.saved_blocks = blocks;
             }
-            let (behind, is_awaited) = (self.note_backlog(env.now()), self.is_window_awaited());
-            let (writeback, blocks) = (&self.applier.writeback, self.applier.old_blocks);
-            pace = writeback.save_pace(behind, blocks, is_awaited, env.now());
         }
         loop {
             let phase = self.applier.phase;
             self.applier.phase = match phase {
-                Phase::Save if self.save_window(env, pace) => Phase::Load,
+                Phase::Save if self.save_window(env) => Phase::Load,
                 Phase::Load if self.load_window(env, retry_at) => Phase::Commit,
                 Phase::Commit if self.commit_window(env) => Phase::Write,
                 _ => return phase == Phase::Write,
@@ -615,7 +586,6 @@ impl<M: Memory> Disk<M> {
         self.overlay.remove_through(seq);
         self.applier.active = false;
         (self.applier.large_blocks, self.applier.saved_blocks) = (0, 0);
-        self.applier.writeback.end_apply();
         let volumes_at = self.log.applied_volumes_at();
         self.log.set_applied(end);
         if planted!(RecycledTooEarly) {
@@ -641,7 +611,7 @@ where
 }
 
 /// Returns the size of the entries `from..to`.
-fn backlog<B: Clone>(log: &Log<B>, from: u64, to: u64) -> Backlog {
+pub(super) fn backlog<B: Clone>(log: &Log<B>, from: u64, to: u64) -> Backlog {
     if from == to {
         return Backlog::default();
     }

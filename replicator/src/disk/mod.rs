@@ -11,8 +11,8 @@
 //! | `job`, `jobs` | the kinds of job, their queue, and their steps |
 //! | `apply` | writing committed records to the stores |
 //! | `merge` | writing a resync's staged data to the stores |
-//! | `writeback` | when committed records are applied, and how fast |
-//! | `slowdown` | the pauses of large writes while the stores fall behind |
+//! | `writeback` | when committed records are applied |
+//! | `slowdown` | the pauses of writes while the stores fall behind |
 //! | `pages` | reads and writes of checksum pages |
 //! | `stage` | writes of the data that a resync receives |
 //! | `room` | space for new and growing volumes |
@@ -37,6 +37,7 @@ pub(crate) use self::journal::{Load, LoadFor};
 pub(crate) use self::merge::Merge;
 pub(crate) use self::metadata::Version;
 pub(crate) use self::room::HasRoom;
+pub(crate) use self::slowdown::Cost;
 pub use self::undo::RESERVED_BLOCKS;
 pub(crate) use self::undo::StageState;
 pub(crate) use crate::store::extents::extent_of;

@@ -1,44 +1,112 @@
-//! Slows large writes gradually while the stores fall behind the journal.
+//! Slows writes gradually while the stores fall behind the journal.
 //!
-//! A copy would otherwise fill the journal, and every write would then wait for a whole write-back.
-//! So each large write is followed by a pause, which grows with the *lag*: the committed large writes
-//! that the write-back still has to handle. The copy settles at the rate of the stores, without any
-//! measurement of that rate.
+//! Bulk work would otherwise fill the journal, and every write would then wait for a whole
+//! write-back. So each write is followed by a pause, which is its size times a *price*. The price
+//! grows with the committed writes that the stores lack. The work settles at the rate of the stores,
+//! without any measurement of that rate.
 //!
-//! | lag | a volume's large writes |
+//! | those writes fill | the price |
 //! |---|---|
-//! | up to 3/4 of the memory for a write-back | are not slowed |
-//! | up to all of that memory | fall to 8 MiB/s, so that nothing is read back from the journal |
-//! | up to 3/4 of the journal | fall to 1 MiB/s |
-//! | more | wait, and leave the rest of the journal to small writes |
+//! | half of the journal's blocks or records | begins to grow, and limits the rate to 1 MiB/s shortly before the journal is full |
+//! | 3/4 of the memory for a write-back | grows for large writes, to 8 MiB/s when it is full. So nothing is read back from the journal |
+//!
+//! A pause holds back only the writes of the same volume and [`Pattern`]. So a database's log passes
+//! a copy, and also the database's own pages.
 //!
 //! A Primary parks the write. A Secondary leaves its batch in the stream, and the Primary's shares
 //! then keep the queue ahead of a commit short.
 
-use super::Disk;
+use std::ops::Range;
+
+use super::apply::backlog;
+use super::{Disk, UNAPPLIED_MAX};
+use crate::env::OPERATION_BLOCKS;
+use crate::journal::batch::{self, Kind};
 use crate::journal::log::LARGE_BLOCKS;
 use crate::memory::Memory;
 use crate::types::*;
 
-/// The pause for each block once the lag fills the memory (8 MiB/s).
+/// The price of a block once large writes fill the memory (8 MiB/s).
 const BLOCK_NS: u64 = 488_000;
 
-/// A filling journal makes that pause up to this many times longer.
-const FACTOR_MAX: u64 = 8;
+/// The highest price of a block (1 MiB/s).
+const BLOCK_NS_MAX: u64 = 8 * BLOCK_NS;
 
-/// Shorter pauses are added up, because each wait costs a timer and a turn.
-const WAIT_NS_MIN: u64 = 1_000_000;
+/// A write is sequential only if it continues one of this many newest records. A random page of a
+/// table often has an older neighbour in the journal.
+const RECENT_RECORDS: u64 = 1024;
+
+/// The kinds of write that have pauses of their own.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Pattern {
+    /// A small write that repeats or continues a recent one, as in a database's log. The write-back
+    /// joins the two.
+    Sequential,
+    /// Any other small write. It costs the stores an operation.
+    Scattered,
+    Large,
+    /// A Secondary's batch of small writes. No commit can pass it, so its price grows only from 3/4
+    /// of the journal. With equal disks, the Primary then does all of the slowing.
+    Received,
+}
+
+const PATTERNS: usize = 4;
+
+impl Pattern {
+    /// Shorter pauses are added up, because each wait costs a timer. Small writes then also share a
+    /// write to the journal, which leaves the disk's operations to the stores.
+    fn wait_ns_min(self) -> u64 {
+        match self {
+            Self::Large => 1_000_000,
+            _ => 4_000_000,
+        }
+    }
+}
+
+/// What a write or a batch costs the stores.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cost {
+    volume: VolumeId,
+    pattern: Pattern,
+    blocks: u64,
+}
+
+impl Cost {
+    /// The cost of a batch from the Primary, which need not be verified. Control records have none.
+    pub(crate) fn of_batch(bytes: &[u8]) -> Option<Self> {
+        let header = batch::read_header(bytes).ok()?;
+        let first = batch::descriptors(bytes, &header).next()??;
+        let (pattern, operations) = match first.kind {
+            _ if usize::from(first.volume.0) >= VOLUMES_MAX => return None,
+            Kind::Write if first.blocks >= LARGE_BLOCKS => (Pattern::Large, 0),
+            Kind::Write | Kind::Zero { .. } => (Pattern::Received, header.records),
+            _ => return None,
+        };
+        Some(Self {
+            volume: first.volume,
+            pattern,
+            blocks: u64::from(header.blocks() - 1) + u64::from(operations) * OPERATION_BLOCKS,
+        })
+    }
+}
+
+/// The pauses of one pattern in one volume.
+#[derive(Clone, Copy, Debug, Default)]
+struct Pauses {
+    /// When the pauses of all admitted writes will have passed.
+    paid_at: Time,
+    /// The end of the current wait.
+    until: Time,
+}
 
 #[derive(Debug)]
 pub(super) struct Slowdown {
-    /// The lags at which the first three rows of the table end.
+    /// The lags of large writes at which their price begins to grow, and reaches [`BLOCK_NS`].
     free_blocks: u64,
     memory_blocks: u64,
-    journal_blocks: u64,
-    /// The end of each volume's pause. A database's large write does not queue behind a copy to
-    /// another volume.
-    paused_until: [Time; VOLUMES_MAX],
-    /// The latest of those times.
+    ring_blocks: u64,
+    pauses: [[Pauses; PATTERNS]; VOLUMES_MAX],
+    /// The end of the last wait.
     last_end: Time,
 }
 
@@ -48,73 +116,131 @@ impl Slowdown {
         Self {
             free_blocks: due_blocks * 9 / 8,
             memory_blocks: due_blocks * 3 / 2 + 1,
-            journal_blocks: ring_blocks * 3 / 4,
-            paused_until: [Time(0); VOLUMES_MAX],
+            ring_blocks,
+            pauses: Default::default(),
             last_end: Time(0),
         }
     }
 
-    /// Returns the pause for each block of a large write.
-    fn block_ns(&self, lag_blocks: u64) -> u64 {
-        if lag_blocks <= self.memory_blocks {
-            let excess = lag_blocks.saturating_sub(self.free_blocks);
-            return BLOCK_NS * excess.pow(2) / (self.memory_blocks - self.free_blocks).pow(2);
-        }
-        let room = |blocks| self.journal_blocks.saturating_sub(blocks).max(1);
-        (BLOCK_NS * room(self.memory_blocks) / room(lag_blocks)).min(FACTOR_MAX * BLOCK_NS)
+    /// The part of the journal that large writes may fill. The rest is kept for commits while a
+    /// store hangs.
+    fn large_blocks_max(&self) -> u64 {
+        self.ring_blocks * 3 / 4
     }
 
-    /// Returns the next end of a pause.
+    /// Returns the price of a block for a lag of large writes.
+    fn large_block_ns(&self, lag_blocks: u64) -> u64 {
+        let excess = lag_blocks
+            .min(self.memory_blocks)
+            .saturating_sub(self.free_blocks);
+        let room = self.large_blocks_max();
+        BLOCK_NS * excess.pow(2) / (self.memory_blocks - self.free_blocks).pow(2)
+            + price_ns(lag_blocks, room / 2, room)
+    }
+
+    /// Returns the next end of a wait.
     #[inline]
     pub(super) fn timeout(&self, now: Time) -> Option<Time> {
         if self.last_end <= now {
             return None;
         }
-        self.paused_until.into_iter().filter(|at| *at > now).min()
+        let ends = self.pauses.iter().flatten().map(|pauses| pauses.until);
+        ends.filter(|at| *at > now).min()
     }
 }
 
+/// Returns the price of a block while `used` of `room` is taken. It is 0 up to `free`.
+fn price_ns(used: u64, free: u64, room: u64) -> u64 {
+    BLOCK_NS / 2 * used.saturating_sub(free) / room.saturating_sub(used).max(1)
+}
+
 impl<M: Memory> Disk<M> {
-    /// Whether a write of `blocks` must wait for the end of a pause.
-    pub(crate) fn is_write_paused(&self, volume: VolumeId, blocks: u32, now: Time) -> bool {
-        // A peer's batch is not verified yet, and may name any volume.
-        let until = self.slowdown.paused_until.get(usize::from(volume.0));
-        blocks >= LARGE_BLOCKS
-            && until.is_some_and(|at| at.since(now) > WAIT_NS_MIN)
-            && self.is_lagging()
+    /// Returns the cost of a client's write that is not admitted yet, or `None` while no write is
+    /// slowed.
+    #[inline]
+    pub(crate) fn cost_of_write(&self, volume: VolumeId, blocks: Range<u64>) -> Option<Cost> {
+        if !self.is_lagging() {
+            return None;
+        }
+        let count = blocks.end - blocks.start;
+        let is_recent = |block| {
+            let extent = self.overlay.first_overlap(volume, block, block + 1);
+            extent.is_some_and(|e| e.seq.0 + RECENT_RECORDS > self.log.tail().id.seq.0)
+        };
+        let (pattern, blocks) = if count >= u64::from(LARGE_BLOCKS) {
+            (Pattern::Large, count)
+        } else if is_recent(blocks.start) || blocks.start.checked_sub(1).is_some_and(is_recent) {
+            (Pattern::Sequential, count)
+        } else {
+            (Pattern::Scattered, count + OPERATION_BLOCKS)
+        };
+        Some(Cost {
+            volume,
+            pattern,
+            blocks,
+        })
+    }
+
+    /// Whether a write must wait for the end of a pause.
+    pub(crate) fn is_paused(&self, cost: Cost, now: Time) -> bool {
+        let pauses = self.slowdown.pauses[usize::from(cost.volume.0)][cost.pattern as usize];
+        now < pauses.until && self.block_ns(cost.pattern) > 0
     }
 
     /// Whether a write of `blocks` would take the part of the journal that is kept for small ones.
     pub(crate) fn would_crowd_journal(&self, blocks: u32) -> bool {
         blocks >= LARGE_BLOCKS
-            && self.log.large_blocks() + u64::from(blocks) > self.slowdown.journal_blocks
+            && self.log.large_blocks() + u64::from(blocks) > self.slowdown.large_blocks_max()
     }
 
-    /// Starts the pause after a write of `blocks`.
-    pub(crate) fn pause_after_write(&mut self, volume: VolumeId, blocks: u32, now: Time) {
-        if blocks < LARGE_BLOCKS || !self.is_lagging() {
-            return;
-        }
-        let pause_ns = u64::from(blocks) * self.slowdown.block_ns(self.lag_blocks());
-        if let Some(until) = self.slowdown.paused_until.get_mut(usize::from(volume.0)) {
-            *until = now.max(*until).after(pause_ns);
-            self.slowdown.last_end = self.slowdown.last_end.max(*until);
+    /// Starts the pause after a write.
+    pub(crate) fn pause_after(&mut self, cost: Cost, now: Time) {
+        let pause_ns = cost.blocks * self.block_ns(cost.pattern);
+        let slowdown = &mut self.slowdown;
+        let pauses = &mut slowdown.pauses[usize::from(cost.volume.0)][cost.pattern as usize];
+        pauses.paid_at = now.max(pauses.paid_at).after(pause_ns);
+        if pauses.paid_at.since(now) > cost.pattern.wait_ns_min() {
+            pauses.until = pauses.paid_at;
+            slowdown.last_end = slowdown.last_end.max(pauses.until);
         }
     }
 
-    /// Whether large writes are slowed, so that clients wait for the write-back.
+    /// Whether any writes are slowed, so that clients wait for the write-back.
     #[inline]
-    pub(super) fn is_lagging(&self) -> bool {
-        let free_blocks = self.slowdown.free_blocks;
-        self.log.large_blocks() > free_blocks && self.lag_blocks() > free_blocks
+    pub(crate) fn is_lagging(&self) -> bool {
+        let (log, slowdown) = (&self.log, &self.slowdown);
+        let may_lag = log.large_blocks() > slowdown.free_blocks
+            || log.unapplied().len() > UNAPPLIED_MAX / 2
+            || log.used_bytes() > log.ring_bytes() / 2;
+        // No price is higher than that of large writes.
+        may_lag && self.block_ns(Pattern::Large) > 0
     }
 
-    fn lag_blocks(&self) -> u64 {
-        let log = &self.log;
-        let committed = log.tail_before(self.committed_number(self.committed));
-        let uncommitted_blocks = log.tail().position - committed.position;
-        log.large_blocks()
-            .saturating_sub(uncommitted_blocks + self.applier.handled_large_blocks())
+    /// Returns the most records for the next write-back. Room returns only at its end, so a long one
+    /// would drive the price up in a small journal.
+    pub(super) fn window_records_max(&self) -> usize {
+        let records = match self.block_ns(Pattern::Scattered) {
+            0 => u64::MAX,
+            _ => self.slowdown.ring_blocks / 8,
+        };
+        usize::try_from(records).unwrap_or(usize::MAX)
+    }
+
+    /// Returns the price of a block.
+    fn block_ns(&self, pattern: Pattern) -> u64 {
+        let (log, end) = (&self.log, self.committed_number(self.committed));
+        let lag = backlog(log, log.applied_number(), end);
+        let free_quarters = if pattern == Pattern::Received { 3 } else { 2 };
+        let price = |used, room| price_ns(used, room * free_quarters / 4, room);
+        let mut ns = price(lag.records, UNAPPLIED_MAX as u64)
+            .max(price(lag.blocks, self.slowdown.ring_blocks));
+        if pattern == Pattern::Large {
+            let uncommitted_blocks = log.tail().position - log.tail_before(end).position;
+            let handled_blocks = uncommitted_blocks + self.applier.handled_large_blocks();
+            let lag_blocks = log.large_blocks().saturating_sub(handled_blocks);
+            ns = ns.max(self.slowdown.large_block_ns(lag_blocks));
+        }
+        ns.min(BLOCK_NS_MAX)
     }
 }
 
@@ -123,15 +249,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pause_grows_with_the_lag_without_a_jump_and_has_a_limit() {
+    fn the_price_of_large_writes_grows_without_a_jump() {
         for (due_blocks, ring_blocks) in [(3400, 1 << 18), (1023, 4095), (32_768, 1 << 30)] {
             let slowdown = Slowdown::new(due_blocks, ring_blocks);
-            assert_eq!(slowdown.block_ns(due_blocks), 0);
+            let price = |lag| slowdown.large_block_ns(lag).min(BLOCK_NS_MAX);
+            assert_eq!(price(due_blocks), 0);
             for lag in 0..ring_blocks.min(1 << 18) {
-                let (ns, next_ns) = (slowdown.block_ns(lag), slowdown.block_ns(lag + 1));
-                assert!((ns..ns + BLOCK_NS / 10).contains(&next_ns), "{lag}");
+                let ns = price(lag);
+                assert!((ns..ns + BLOCK_NS / 10).contains(&price(lag + 1)), "{lag}");
             }
-            assert_eq!(slowdown.block_ns(ring_blocks), FACTOR_MAX * BLOCK_NS);
+            assert_eq!(price(slowdown.large_blocks_max()), BLOCK_NS_MAX);
         }
     }
 }

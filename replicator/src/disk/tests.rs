@@ -132,11 +132,11 @@ fn promises_and_the_journal_do_not_wait_for_a_job() {
     let mut rig = Rig::new(4);
     rig.append(&[(WRITE, 1, 1)]);
     rig.commit(Seq(1));
-    rig.run(6);
-    rig.disk.apply_now();
     // The store hangs from here on.
     rig.hangs = true;
-    rig.run(20);
+    rig.disk.apply_now();
+    rig.run(26);
+    assert!(!rig.disk.is_apply_idle());
     rig.append(&[(WRITE, 2, 1)]);
     let version = rig.disk.update_superblock(|sb| sb.promised = Epoch(9));
     rig.run(40);

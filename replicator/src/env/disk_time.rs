@@ -4,6 +4,9 @@
 //! background work may have only as much in flight as the disks have lately done in a few
 //! milliseconds. The kinds are counted apart, so that a hung undo file does not slow the stores.
 //!
+//! Small operations are also limited to as many as keep the disk busy. More would only queue ahead
+//! of the next commit.
+//!
 //! The rate includes the disks' idle time. A cloud's disk is fast for a short burst, and a rate from
 //! its busy time alone would promise too much. The limit still rises within a few periods.
 //!
@@ -41,8 +44,11 @@ const JOURNAL_PERIOD_NS: u64 = 200_000_000;
 /// The smallest limit (512 KiB).
 const LIMIT_BLOCKS_MIN: u64 = 128;
 
+/// The smallest limit of operations. With three, a cloud's ordinary disk is sometimes idle.
+const OPERATIONS_MIN: u64 = 4;
+
 /// An operation costs as much as the transfer of this many blocks, as on a cloud's ordinary disk.
-const OPERATION_BLOCKS: u64 = 8;
+pub(crate) const OPERATION_BLOCKS: u64 = 8;
 
 /// The assumed latency of a disk that has not been measured, and the lowest one.
 const LATENCY_NS_MIN: u64 = 100_000;
@@ -172,25 +178,25 @@ pub(super) struct Started {
     is_probe: bool,
 }
 
-/// The work that has ended in the current period, and in the one before it.
+/// The blocks or the operations that have ended in the current period, and in the one before it.
 #[derive(Clone, Copy, Debug, Default)]
 struct Done {
     period_began: Time,
-    blocks: u64,
-    blocks_before: u64,
+    count: u64,
+    count_before: u64,
 }
 
 impl Done {
-    fn blocks_per_period(&self) -> u64 {
-        self.blocks.max(self.blocks_before)
+    fn per_period(&self) -> u64 {
+        self.count.max(self.count_before)
     }
 
     #[inline]
     fn end_period_if_due(&mut self, period_ns: u64, now: Time) {
         let elapsed_ns = now.since(self.period_began);
         if elapsed_ns >= period_ns {
-            self.blocks_before = self.blocks.saturating_mul(period_ns) / elapsed_ns;
-            (self.blocks, self.period_began) = (0, now);
+            self.count_before = self.count.saturating_mul(period_ns) / elapsed_ns;
+            (self.count, self.period_began) = (0, now);
         }
     }
 }
@@ -237,7 +243,7 @@ struct FileTime {
 
 impl FileTime {
     fn limit_blocks(&self) -> u64 {
-        self.done.blocks_per_period() / FILE_LIMITS_PER_PERIOD
+        self.done.per_period() / FILE_LIMITS_PER_PERIOD
     }
 
     #[inline]
@@ -262,11 +268,13 @@ pub(crate) struct DiskTime {
     operations: u32,
     /// The work in flight for each kind of [`Background`].
     blocks: [u64; 4],
+    background_operations: [u64; 4],
     /// The latency of the journal and of the other small files.
     latency_ns: u64,
     journal: Longest,
     /// The work of all files.
     done: Done,
+    done_operations: Done,
     files: [FileTime; VOLUMES_MAX + 1],
 }
 
@@ -274,10 +282,14 @@ impl DiskTime {
     /// Whether another operation on `file` may start. That is always so if the kind has none in
     /// flight.
     pub(crate) fn has_room(&self, kind: Background, file: DataFile) -> bool {
-        // The file's latency includes the transfer of a piece, so its limit has one too many.
+        let blocks = self.blocks[kind as usize];
         let own_blocks = self.files[file.index()].limit_blocks();
-        let own_blocks = own_blocks.saturating_sub(self.piece_blocks());
-        self.blocks[kind as usize] < self.limit_blocks().max(own_blocks)
+        let is_below_operations =
+            self.background_operations[kind as usize] < self.limit_operations();
+        // The file's latency includes the transfer of a piece, so its limit has one too many.
+        let pieces_blocks = own_blocks.saturating_sub(self.piece_blocks());
+        blocks < self.limit_blocks().max(pieces_blocks)
+            && (is_below_operations || blocks < own_blocks)
     }
 
     /// The most blocks that one background operation should move. Two such pieces fill the shared
@@ -293,7 +305,18 @@ impl DiskTime {
     }
 
     fn limit_blocks(&self) -> u64 {
-        (self.done.blocks_per_period() / LIMITS_PER_PERIOD).max(LIMIT_BLOCKS_MIN)
+        (self.done.per_period() / LIMITS_PER_PERIOD).max(LIMIT_BLOCKS_MIN)
+    }
+
+    /// The operations that the disks have lately done in [`LATENCIES`] latencies.
+    fn limit_operations(&self) -> u64 {
+        let done = self.done_operations.per_period();
+        (done * LATENCIES * self.latency_ns / self.period_ns()).max(OPERATIONS_MIN)
+    }
+
+    #[inline]
+    fn period_ns(&self) -> u64 {
+        LIMITS_PER_PERIOD * (DELAY_NS + LATENCIES * self.latency_ns)
     }
 
     #[inline]
@@ -307,6 +330,7 @@ impl DiskTime {
         if let Some(kind) = kind {
             self.end_period_if_due(now);
             self.blocks[kind as usize] += work.blocks_max();
+            self.background_operations[kind as usize] += 1;
         }
         let (ahead, probe_blocks_max) = match target {
             Target::Data(file) => {
@@ -333,6 +357,7 @@ impl DiskTime {
         self.operations -= 1;
         if let Some(kind) = started.kind {
             self.blocks[kind as usize] -= started.work.blocks_max();
+            self.background_operations[kind as usize] -= 1;
         }
         let (ns, blocks) = (now.since(started.began), started.work.blocks_min());
         if let Target::Data(file) = started.target {
@@ -342,7 +367,7 @@ impl DiskTime {
                 file.note_probe(ns, self.journal.ns());
             }
             file.end_period_if_due(now);
-            file.done.blocks += blocks;
+            file.done.count += blocks;
         } else if started.is_probe {
             // The latency rises slowly, because one stall says little about the next operation.
             let old_ns = self.latency_ns.max(LATENCY_NS_MIN);
@@ -352,13 +377,15 @@ impl DiskTime {
             self.journal.note(ns, now);
         }
         self.end_period_if_due(now);
-        self.done.blocks += blocks;
+        self.done.count += blocks;
+        self.done_operations.count += 1;
     }
 
     #[inline]
     fn end_period_if_due(&mut self, now: Time) {
-        let period_ns = LIMITS_PER_PERIOD * (DELAY_NS + LATENCIES * self.latency_ns);
+        let period_ns = self.period_ns();
         self.done.end_period_if_due(period_ns, now);
+        self.done_operations.end_period_if_due(period_ns, now);
     }
 }
 

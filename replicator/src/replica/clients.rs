@@ -1,8 +1,8 @@
 //! Client requests, from their arrival to their answer.
 //!
-//! `admission` gives writes their place in the log, and `batch` packs them. On a slow disk,
-//! `gathering` lets a batch wait for more writers. Writes wait in `parked`
-//! while the log has no room, or while their stream has used up its part of it (`shares`). `reads`
+//! `admission` gives writes their place in the log, and `batch` packs them. `gathering` lets a
+//! batch wait for more writers. Writes wait in `parked` while the log has no room, or while
+//! their stream has used up its part of it (`shares`). `reads`
 //! assembles the newest committed contents of blocks. `hold` pauses writes for a backup.
 //! `write_leases` decides which host may reconnect, and `writers` applies that to the requests.
 //! `bookmarks` names points for undo, and `lost_block` zeroes a block that no node has. Answers are

@@ -197,7 +197,8 @@ pub(crate) fn check_commit_is_prompt(
     }
 }
 
-/// Whether a write is a large one, or may be behind one, while the stores have a backlog.
+/// Whether the stores' backlog fills about half of the journal. With a smaller one, only a large
+/// write may wait, or one that is behind it.
 fn may_be_slowed(primary: &Node, write: &Request, requests: &BTreeMap<u64, Request>) -> bool {
     let is_large = |other: &Request| {
         (other.node, other.volume) == (write.node, write.volume)
@@ -206,6 +207,6 @@ fn may_be_slowed(primary: &Node, write: &Request, requests: &BTreeMap<u64, Reque
     };
     let view = &primary.view;
     view.applied < view.committed
-        && view.journal_used_bytes >= 512 << 10
-        && requests.values().any(is_large)
+        && (view.journal_used_bytes >= view.journal_bytes / 16 * 7
+            || view.journal_used_bytes >= 512 << 10 && requests.values().any(is_large))
 }

@@ -10,6 +10,8 @@ pub(crate) struct Device {
     /// The bandwidth that all reads and writes share, in MB/s. They take turns in the order of their
     /// starts.
     pub(crate) mb_per_second: Option<u64>,
+    /// The least time for which a transfer takes that bandwidth. It limits the operations per second.
+    pub(crate) transfer_ns_min: u64,
     /// The time at which the started transfers have used up that bandwidth.
     pub(crate) busy_until: u64,
     /// The time of a flush of the cache. One runs at a time, and serves all that wait at its start.
@@ -24,7 +26,7 @@ impl Device {
         let mut end = now;
         if let Some(mb_per_second) = self.mb_per_second {
             let own_ns = u64::from(blocks) * BLOCK_BYTES_U64 * 1000 / mb_per_second;
-            self.busy_until = self.busy_until.max(now) + own_ns;
+            self.busy_until = self.busy_until.max(now) + own_ns.max(self.transfer_ns_min);
             end = self.busy_until;
         }
         end += self.latency_ns;

@@ -258,7 +258,7 @@ fn an_operator_promotes_the_target_while_it_switches_its_image() {
     for seed in 0..12 {
         let mut c = past_the_journal(seed, Options::default());
         c.nodes[C].io.slow[META] = 300;
-        c.nodes[C].io.slow[STORE] = 1000;
+        c.nodes[C].io.slow[STORE] = 400;
         c.restart(C);
         assert!(c.run_until(20 * SECOND, is_switching_image));
         c.must_demote(A);

@@ -6,7 +6,7 @@ use replicator::Replica;
 use replicator::event::Event as CoreEvent;
 use replicator::io::{Answer, ClientError, ClientOp, READ_BYTES_MAX};
 use replicator::memory::{Memory, Purpose};
-use replicator::replica::{CLIENT_BLOCKS_MIN, UNAPPLIED_MAX};
+use replicator::replica::CLIENT_BLOCKS_MIN;
 use replicator::types::*;
 use replicator::write_lease::WriterId;
 
@@ -268,12 +268,6 @@ impl Engine {
                 self.reads.give_back(work.asked.blocks);
             }
         }
-    }
-
-    /// Returns whether more than an eighth of the allowed backlog of unapplied records is in use.
-    pub fn lags(&self) -> bool {
-        let view = self.core.view();
-        view.admitted.0.saturating_sub(view.applied.0) > UNAPPLIED_MAX as u64 / 8
     }
 
     /// Returns the free amounts of the shared resources.

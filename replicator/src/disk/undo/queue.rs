@@ -23,7 +23,7 @@ pub(super) struct Queue<B> {
     /// The steps without a completion, and the start of the current one.
     silent_steps: u64,
     step_began: Time,
-    /// When to continue work that has found no memory, has had its share of a turn, or is paced.
+    /// When to continue work that has found no memory, or has had its share of a turn.
     resume_at: Time,
 }
 
@@ -83,11 +83,7 @@ impl<B: Buffer> Queue<B> {
 
     /// Asks for another turn in a millisecond.
     pub(super) fn resume_soon(&mut self, now: Time) {
-        self.resume_after(now, MS_NS);
-    }
-
-    pub(super) fn resume_after(&mut self, now: Time, pause_ns: u64) {
-        self.resume_at = now.after(pause_ns);
+        self.resume_at = now.after(MS_NS);
     }
 
     pub(super) fn timers(&self, hang_ms: u64) -> [Option<Time>; 2] {

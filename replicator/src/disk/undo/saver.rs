@@ -5,9 +5,6 @@
 //!
 //! The hourly chunk comes first, so that the recent one can share its data (U11). If one chunk has
 //! all data of a piece, it is written from the buffer of the reads, without a copy.
-//!
-//! While clients write, the saver is *paced*, because the journal may share the disk. It then
-//! begins a piece only when that is due, and never reads and writes at the same time.
 
 use std::ops::Range;
 use std::task::Poll;
@@ -18,7 +15,6 @@ use super::changes::{Change, Changes};
 use super::queue::Queue;
 use super::rings::Rings;
 use crate::disk::pages::Pages;
-use crate::disk::writeback::{PAUSE_NS, SavePace};
 use crate::env::{Background, DataFile, Env, For};
 use crate::io::{DiskError, DiskOp};
 use crate::journal::batch::BATCH_BLOCKS_MAX;
@@ -38,10 +34,6 @@ const CHUNKS_MAX: u32 = 4;
 /// The fewest blocks that a piece may read, however small the memory is.
 const PIECE_BLOCKS_MIN: u32 = 8;
 
-/// The most blocks that a paced piece reads (256 KiB). A journal write may have to wait for all of
-/// them. Smaller pieces would make more chunks, whose indexes a reader of a point must load.
-const PACED_PIECE_BLOCKS: u64 = 64;
-
 /// The most blocks that one turn lists. A trim can have billions, and would stall the thread.
 const LISTED_MAX: u64 = 1 << 18;
 
@@ -53,8 +45,6 @@ pub(super) struct Context<'a, M: Memory> {
     pub(super) pages: &'a mut Pages<M::Buffer>,
     pub(super) sums: &'a mut SumTable,
     pub(super) applied: Seq,
-    /// `None` if the saves run at full speed.
-    pub(super) pace: Option<SavePace>,
 }
 
 /// Old blocks of the current piece.
@@ -131,7 +121,7 @@ impl<B: Buffer> Saver<B> {
             let step = self.step;
             self.step = match step {
                 Step::List if self.change.is_none() => return cx.queue.in_flight == 0,
-                Step::List if self.is_piece_due(cx) && self.list(cx, changes) => Step::Read,
+                Step::List if self.list(cx, changes) => Step::Read,
                 Step::Read if self.read(cx) => Step::Append(RingId::Hourly),
                 Step::Append(id @ RingId::Hourly) if self.append(cx, id) => {
                     Step::Append(RingId::Recent)
@@ -146,18 +136,6 @@ impl<B: Buffer> Saver<B> {
                 _ => return false,
             };
         }
-    }
-
-    /// Whether the pace allows the next piece. If not, a completion or a timer brings another turn.
-    fn is_piece_due<M: Memory<Buffer = B>>(&self, cx: &mut Context<'_, M>) -> bool {
-        let Some(pace) = cx.pace else {
-            return true;
-        };
-        let is_ahead = self.read_blocks > pace.due_blocks;
-        if is_ahead {
-            cx.queue.resume_after(cx.env.now(), PAUSE_NS);
-        }
-        !is_ahead && cx.queue.in_flight == 0
     }
 
     /// Lists blocks. Returns `true` once the piece is full, or there are no more.
@@ -176,9 +154,6 @@ impl<B: Buffer> Saver<B> {
         let slots_max = u64::from((spare / (CHUNKS_MAX + 2)).max(PIECE_BLOCKS_MIN))
             .min(cx.rings.ring(RingId::Recent).blocks() / 4)
             .min(cx.env.disk_time().step_blocks(DataFile::Store(volume)));
-        let slots_max = cx
-            .pace
-            .map_or(slots_max, |_| slots_max.min(PACED_PIECE_BLOCKS));
         let mut listed = 0;
         while let Some(mut change) = self.change.clone() {
             if listed >= LISTED_MAX {
@@ -261,8 +236,7 @@ impl<B: Buffer> Saver<B> {
 
     /// Reads the piece's blocks. Returns `true` once all are read and checked.
     fn read<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>) -> bool {
-        let reads_max = cx.pace.map_or(READS_MAX, |pace| pace.reads_max);
-        while cx.queue.store_reads < reads_max
+        while cx.queue.store_reads < READS_MAX
             && let Some(first) = self.unread.iter().next()
             && let (volume, block) = self.slots[first as usize]
             && cx
@@ -357,9 +331,8 @@ impl<B: Buffer> Saver<B> {
 
     /// Appends the blocks that a ring needs. Returns `false` if that has to wait.
     fn append<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>, id: RingId) -> bool {
-        let chunks_max = if cx.pace.is_some() { 1 } else { CHUNKS_MAX };
         let blocks = loop {
-            if !cx.rings.is_committed(cx.env, cx.queue) || cx.queue.in_flight >= chunks_max {
+            if !cx.rings.is_committed(cx.env, cx.queue) || cx.queue.in_flight >= CHUNKS_MAX {
                 return false;
             }
             if cx.rings.ring(id).is_empty() || !self.piece.iter().any(|old| old.needed[id as usize])

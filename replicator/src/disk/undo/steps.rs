@@ -6,7 +6,6 @@ use super::clock::MS_NS;
 use super::rings::State;
 use super::saver::{Context, Saver};
 use crate::disk::Disk;
-use crate::disk::writeback::SavePace;
 use crate::env::Env;
 use crate::journal::batch::Kind;
 use crate::journal::batch::labels::{bookmark_of, time_of};
@@ -60,12 +59,7 @@ impl<M: Memory> Disk<M> {
     }
 
     /// Saves the blocks that `stage` overwrites, or for `None` those of the planned write-back.
-    fn save_old_blocks(
-        &mut self,
-        env: &mut Env<M>,
-        stage: Option<Changes<'_>>,
-        pace: Option<SavePace>,
-    ) -> bool {
+    fn save_old_blocks(&mut self, env: &mut Env<M>, stage: Option<Changes<'_>>) -> bool {
         let may_share = self.may_share_blocks();
         let Some((active, file)) = self.undo.active.as_deref_mut().zip(self.undo.file) else {
             return self.are_points_withdrawn();
@@ -88,7 +82,6 @@ impl<M: Memory> Disk<M> {
             pages: &mut self.pages,
             sums: &mut self.sums,
             applied: stores.record.seq,
-            pace,
         };
         let is_done = match stage {
             Some(mut stage) => saver.poll(cx, &mut stage),
@@ -118,12 +111,8 @@ impl<M: Memory> Disk<M> {
     }
 
     /// The first step of a write-back: saves the blocks of its plan.
-    pub(in crate::disk) fn save_window(
-        &mut self,
-        env: &mut Env<M>,
-        pace: Option<SavePace>,
-    ) -> bool {
-        self.save_old_blocks(env, None, pace)
+    pub(in crate::disk) fn save_window(&mut self, env: &mut Env<M>) -> bool {
+        self.save_old_blocks(env, None)
     }
 
     /// The second step of a write-back, once its window is loaded: commits the saved blocks, and the
@@ -175,7 +164,7 @@ impl<M: Memory> Disk<M> {
     ) -> bool {
         if !self.undo.active.as_deref().is_some_and(|a| a.is_finishing) {
             let staged = table.as_deref_mut().filter(|_| !planted!(MergeNotSaved));
-            if !self.save_old_blocks(env, Some(Changes::Stage(staged)), None) {
+            if !self.save_old_blocks(env, Some(Changes::Stage(staged))) {
                 return false;
             }
             if let Some(active) = self.undo.active.as_deref_mut() {

@@ -10,6 +10,8 @@ struct Model {
     time: DiskTime,
     now: Time,
     latency_ns: u64,
+    /// The size of each write, if that is not a whole piece.
+    page_blocks: Option<u64>,
 }
 
 impl Model {
@@ -25,6 +27,7 @@ impl Model {
             time,
             now,
             latency_ns,
+            page_blocks: None,
         }
     }
 
@@ -36,7 +39,7 @@ impl Model {
         loop {
             while self.time.has_room(Background::Job, STORE) && self.now.since(began) < 10_000 * MS
             {
-                let blocks = self.time.piece_blocks();
+                let blocks = self.page_blocks.unwrap_or(self.time.piece_blocks());
                 let ns = blocks * BLOCK_BYTES_U64 * 1000 / mb_per_second;
                 (idle_at, busy_ns) = (idle_at.max(self.now).after(ns), busy_ns + ns);
                 let work = Work::Transfer(blocks);
@@ -64,6 +67,20 @@ fn the_queue_stays_short_and_the_disk_busy_while_its_speed_changes() {
         let (busy_percent, longest_ms) = model.write_back(mb_per_second);
         assert!(busy_percent >= 95, "{mb_per_second}: {busy_percent} %");
         assert!(longest_ms <= 20, "{mb_per_second}: {longest_ms} ms");
+    }
+}
+
+#[test]
+fn pages_keep_a_disk_busy_with_the_queue_of_two_latencies() {
+    // The first disk has about 3,000 operations a second, and the last is a distant store.
+    for (mb_per_second, latency_ms) in [(25, 1), (125, 1), (25, 15)] {
+        let mut model = Model::new(MS, latency_ms * MS);
+        model.page_blocks = Some(2);
+        let found @ (busy_percent, longest_ms) = model.write_back(mb_per_second);
+        assert!(
+            busy_percent >= 90 && longest_ms <= 2 * latency_ms,
+            "{mb_per_second}, {latency_ms}: {found:?}"
+        );
     }
 }
 

@@ -8,6 +8,7 @@ use super::reads::Edges;
 use super::request::{Origin, Payload, Span, Work, Write};
 use super::shares::Share;
 use super::{Clients, Context, reject};
+use crate::disk::Cost;
 use crate::io::HEADER_BLOCKS;
 use crate::journal::log::LARGE_BLOCKS;
 use crate::memory::{Buffer, Memory, Purpose};
@@ -34,16 +35,16 @@ impl<B: Buffer> Clients<B> {
         })
     }
 
-    /// Whether a new write need not wait for other writes.
-    fn has_its_turn<M: Memory>(&self, cx: &Context<'_, M>, share: Share) -> bool {
-        !self.parked.is_ahead_of(share.volume) && self.is_within_share(cx, share)
-    }
-
     /// Whether the write's stream has room in the uncommitted log, and the stores keep up with it.
-    fn is_within_share<M: Memory>(&self, cx: &Context<'_, M>, share: Share) -> bool {
+    fn is_within_share<M: Memory>(
+        &self,
+        cx: &Context<'_, M>,
+        share: Share,
+        cost: Option<Cost>,
+    ) -> bool {
         let now = cx.env.now();
         self.shares.allows(share, now)
-            && !cx.disk.is_write_paused(share.volume, share.blocks, now)
+            && !cost.is_some_and(|cost| cx.disk.is_paused(cost, now))
             && !cx.disk.would_crowd_journal(share.blocks)
     }
 
@@ -60,8 +61,11 @@ impl<B: Buffer> Clients<B> {
         assert_eq!(bytes.len() as u64, span.length);
         let (count, share) = (span.block_count(), span.share());
         let is_aligned = span.start_in_block() == 0 && bytes.len().is_multiple_of(BLOCK_BYTES);
+        let cost = span.cost(share, cx.disk);
+        let has_its_turn =
+            !self.parked.is_ahead_of(span.volume) && self.is_within_share(cx, share, cost);
         if is_aligned
-            && (self.has_its_turn(cx, share) || planted!(SmallWriteOvertakes))
+            && (has_its_turn || planted!(SmallWriteOvertakes))
             && !self.overlaps_set_aside(span)
             && !cx.is_held
             && let Some(term) = cx.writable_term()
@@ -72,7 +76,7 @@ impl<B: Buffer> Clients<B> {
             let seq = self
                 .batch
                 .push_write(cx.disk, span.volume, span.blocks().start, bytes);
-            return self.await_commit(cx, seq, slot, share);
+            return self.await_commit(cx, seq, slot, share, cost);
         }
         // A parked write needs its own memory. `Replica::capacity` keeps some free for it.
         let buffer = cx.env.alloc(Purpose::Client, HEADER_BLOCKS + count);
@@ -152,8 +156,10 @@ impl<B: Buffer> Clients<B> {
     ) -> Option<u32> {
         loop {
             let slot = self.parked.next(volume)?;
-            let share = self.requests.parked_write(slot).share();
-            if self.is_within_share(cx, share) {
+            let write = self.requests.parked_write(slot);
+            let share = write.share();
+            let cost = write.span.cost(share, cx.disk);
+            if self.is_within_share(cx, share, cost) {
                 return Some(slot);
             }
             self.parked.set_next_aside(volume);
@@ -167,9 +173,12 @@ impl<B: Buffer> Clients<B> {
         last: Seq,
         slot: u32,
         share: Share,
+        cost: Option<Cost>,
     ) {
         let now = cx.env.now();
-        cx.disk.pause_after_write(share.volume, share.blocks, now);
+        if let Some(cost) = cost {
+            cx.disk.pause_after(cost, now);
+        }
         self.shares.on_admitted(share, now);
         if share.is_small() {
             self.gathering.on_admitted();
@@ -187,6 +196,7 @@ impl<B: Buffer> Clients<B> {
     ) -> bool {
         let write = self.requests.parked_write(slot);
         let (origin, volume, share) = (write.origin, write.span.volume, write.share());
+        let cost = write.span.cost(share, cx.disk);
         self.check_origin(cx, origin, volume);
         if !self.append_leases(cx) {
             return false;
@@ -256,7 +266,7 @@ impl<B: Buffer> Clients<B> {
                 last
             }
         };
-        self.await_commit(cx, last, slot, share);
+        self.await_commit(cx, last, slot, share, cost);
         true
     }
 }

@@ -1,5 +1,5 @@
-//! Decides whether the open batch waits for more writes, so that writers on a slow disk share one
-//! journal write and its flush.
+//! Decides whether the open batch waits for more writes, so that several writers share one journal
+//! write and its flush.
 //!
 //! Writers that were answered together return one after the other. The first would take the free
 //! slot of the journal, and the others would wait a whole write for the next. So the batch of a
@@ -15,6 +15,8 @@
 //! NBD does not name writers, so any small write that closely follows an answer counts as a return.
 //! Batches wait only while that guess has lately been right for several writers at once. One
 //! writer therefore never waits, even if it sends several writes for some of its commits.
+//!
+//! On a fast disk, a batch waits only while two earlier ones are unanswered.
 
 use crate::types::Time;
 
@@ -76,6 +78,13 @@ impl Gathering {
     #[inline]
     pub(super) fn on_arrival(&mut self, commit_ns: u64, now: Time) -> bool {
         self.end_round_if_due(now);
+        if commit_ns < COMMIT_NS_MIN && self.has_two_unanswered() {
+            self.wait.get_or_insert(Wait {
+                half_suffices_at: now,
+                until: now.after(COMMIT_NS_MIN),
+            });
+            return true;
+        }
         let Some(round) = &mut self.round else {
             return false;
         };
@@ -134,7 +143,12 @@ impl Gathering {
                 || self.answered < self.released[1]
                 || self.admitted - self.released[1] < u64::from(round.away)
         };
-        self.answered < self.released[0] || self.round.is_some_and(lacks_writers)
+        self.has_two_unanswered() || self.round.is_some_and(lacks_writers)
+    }
+
+    #[inline]
+    fn has_two_unanswered(&self) -> bool {
+        self.answered < self.released[0]
     }
 
     /// Notes that all admitted writes are in the log.

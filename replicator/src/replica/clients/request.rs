@@ -3,7 +3,9 @@
 use std::ops::Range;
 
 use super::shares::Share;
+use crate::disk::{Cost, Disk};
 use crate::io::ClientOp;
+use crate::memory::Memory;
 use crate::replica::common::store_reads::{BlockBuffer, RequestKey};
 use crate::types::*;
 use crate::write_lease::WriterId;
@@ -62,6 +64,12 @@ impl Span {
             volume: self.volume,
             blocks: self.block_count(),
         }
+    }
+
+    /// What a write at the span's start costs the stores, if it takes `share` of the log.
+    pub(super) fn cost<M: Memory>(self, share: Share, disk: &Disk<M>) -> Option<Cost> {
+        let first = self.blocks().start;
+        disk.cost_of_write(self.volume, first..first + u64::from(share.blocks))
     }
 
     pub(super) fn shares_block_with(self, other: Self) -> bool {

@@ -67,7 +67,7 @@ impl<M: Memory> Replica<M> {
         // The Primary has not answered an invalidation in time.
         timer(self.invalidation.deadline());
         // The write-back or the upkeep of the undo file is due, a failed disk job is retried, or the
-        // pause after a large write ends.
+        // pause after a write ends.
         timer(self.disk.timeout(now));
         (earliest.0 < u64::MAX).then_some(earliest)
     }

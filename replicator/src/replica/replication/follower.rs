@@ -3,11 +3,11 @@
 
 use std::collections::VecDeque;
 
-use crate::disk::Disk;
+use crate::disk::{Cost, Disk};
 use crate::env::Env;
 use crate::io::DropReason;
-use crate::journal::batch::{self, Header, Kind};
-use crate::journal::log::{LARGE_BLOCKS, epoch_of};
+use crate::journal::batch::{self, Header};
+use crate::journal::log::epoch_of;
 use crate::memory::{Buffer, Memory};
 use crate::replica::common::append::{AppendGate, records_are_valid};
 use crate::replica::common::configs::Configs;
@@ -143,9 +143,10 @@ impl<B: Buffer> Follower<B> {
         }
         // A catch-up is not slowed, because the cluster lacks a copy until it ends. Nor is a
         // resync, whose merge keeps the stores from following at any rate.
-        let large = large_write(buffer)
-            .filter(|_| self.is_caught_up() && disk.superblock().resync.is_none());
-        if large.is_some_and(|(volume, blocks)| disk.is_write_paused(volume, blocks, env.now())) {
+        let is_slowed =
+            disk.is_lagging() && self.is_caught_up() && disk.superblock().resync.is_none();
+        let cost = is_slowed.then(|| Cost::of_batch(buffer.bytes())).flatten();
+        if cost.is_some_and(|cost| disk.is_paused(cost, env.now())) {
             return Ok(Offered::Wait);
         }
         let header = self.verify(disk, buffer)?;
@@ -185,8 +186,8 @@ impl<B: Buffer> Follower<B> {
             ));
         }
         disk.append(&header, buffer.clone());
-        if let Some((volume, blocks)) = large {
-            disk.pause_after_write(volume, blocks, env.now());
+        if let Some(cost) = cost {
+            disk.pause_after(cost, env.now());
         }
         self.extend_match(header.last());
         Ok(Offered::Accepted)
@@ -234,16 +235,6 @@ impl<B: Buffer> Follower<B> {
             peers.send(env, conn, Frame::Ack { epoch, seq });
         }
     }
-}
-
-/// Returns the volume and the blocks of a large batch's first write. Reads only its header.
-fn large_write(buffer: &impl Buffer) -> Option<(VolumeId, u32)> {
-    if buffer.blocks() <= LARGE_BLOCKS {
-        return None;
-    }
-    let header = batch::read_header(buffer.bytes()).ok()?;
-    let first = batch::descriptors(buffer.bytes(), &header).next()??;
-    (first.kind == Kind::Write).then_some((first.volume, first.blocks))
 }
 
 /// Whether the batch continues the log, but does not fit into the journal. Reads only its header.

@@ -52,13 +52,10 @@ impl Client {
 
     /// Returns whether the next zeroing piece should be submitted now.
     ///
-    /// Zeroing is cheap for the log but expensive for the stores. One client could fill the whole
-    /// backlog of unapplied records and block all writes. While the stores lag, each connection
-    /// therefore submits one piece at a time, and large ranges wait while other clients write.
+    /// Zeroing is cheap for the log but expensive for the stores. So while the stores lag, large
+    /// ranges wait as long as other clients write.
     pub(super) fn should_zero_now(&self, engine: &Engine) -> bool {
-        self.can_zero()
-            && (self.zero_pieces == 0 || !engine.lags())
-            && self.next_zeroing(engine).is_some()
+        self.can_zero() && self.next_zeroing(engine).is_some()
     }
 
     /// Returns the place in the round-robin queue of the first job that need not wait.

@@ -97,9 +97,14 @@ fn one_writer_never_waits_whatever_it_sends_for_a_commit() {
 }
 
 #[test]
-fn nothing_is_held_on_a_fast_disk() {
-    let mut rig = Rig::new(COMMIT_NS_MIN - 1);
-    assert!((0..100).all(|_| !rig.commit(8).contains(&true)));
+fn on_a_fast_disk_only_a_third_batch_waits_and_only_for_the_oldest() {
+    let mut rig = Rig::new(COMMIT_NS_MIN / 8);
+    assert_eq!(rig.commit(4), [false, false, true, true]);
+    rig.answer(1);
+    assert!(!rig.end_turn());
+    assert!(rig.write(30 * US));
+    rig.now = rig.gathering.deadline().unwrap();
+    assert!(!rig.end_turn(), "the wait ends without an answer too");
 }
 
 #[test]
