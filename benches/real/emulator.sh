@@ -82,7 +82,7 @@ guest_lines() { tr -d '\r' < "$T/$1.log" | sed -n 's/^.*=> //p'; }
 # half of the boot, so the kernel uses the HPET. Without random addresses, a program is translated once.
 emulate() {
     local line
-    timeout --foreground 7200 qemu-system-x86_64 -accel tcg -icount shift=0,sleep=off -cpu max,-erms,-fsrm,-la57 -m 3G -nographic -no-reboot -nic none \
+    timeout --foreground 6h qemu-system-x86_64 -accel tcg -icount shift=0,sleep=off -cpu max,-erms,-fsrm,-la57 -m 3G -nographic -no-reboot -nic none \
         -kernel "$1" -initrd "$T/initrd" -append "console=ttyS0 quiet panic=-1 cryptomgr.notests noapictimer no_timer_check norandmaps ${clock_options:-} work=$2" "${@:3}" < /dev/null 2>&1 |
         tee "$T/$2.log" | while IFS=$'\r' read -r line; do [[ $line != '-> '* ]] || say "${line#-> }" >&2; done
     guest_lines "$2" > "$T/$2"
