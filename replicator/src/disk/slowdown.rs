@@ -63,7 +63,7 @@ impl Pattern {
     }
 }
 
-/// What a write or a batch costs the stores.
+/// The stores' work for a write or a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cost {
     volume: VolumeId,

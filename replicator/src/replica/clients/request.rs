@@ -66,7 +66,7 @@ impl Span {
         }
     }
 
-    /// What a write at the span's start costs the stores, if it takes `share` of the log.
+    /// The cost of a write that begins at the span's start, and takes `share` of the log.
     pub(super) fn cost<M: Memory>(self, share: Share, disk: &Disk<M>) -> Option<Cost> {
         let first = self.blocks().start;
         disk.cost_of_write(self.volume, first..first + u64::from(share.blocks))
