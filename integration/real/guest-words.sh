@@ -34,7 +34,7 @@ within() {
     local end=$((SECONDS + $1 * 5))
     shift
     until "$@"; do
-        [ "$SECONDS" -lt "$end" ] || fail "not in time: $*"
+        [ "$SECONDS" -lt "$end" ] || fail "not in time: $*; the last message: $(tail -n 1 "$share/commands.log" 2> /dev/null)"
         sleep 0.1
     done
 }

@@ -33,6 +33,7 @@ use super::commands::Commands;
 use super::common::{Caller, Context, Probes, Trust, shared_report};
 use super::fencing::Fencing;
 use super::holds::Holds;
+use super::last_term::LastTerm;
 use super::metrics::Metrics;
 use super::monitor::Monitor;
 use super::observers::Observers;
@@ -146,6 +147,7 @@ struct Daemon {
     commands: Commands,
     fencing: Rc<Fencing>,
     holds: Rc<Holds>,
+    last_term: Rc<LastTerm>,
     metrics: Metrics,
     monitor: Rc<Monitor>,
     observers: Rc<Observers>,
@@ -191,6 +193,7 @@ impl Daemon {
             commands: Commands::new(&cx),
             fencing: Rc::new(Fencing::new(&cx)),
             holds: Rc::new(Holds::load(&cx)),
+            last_term: Rc::new(LastTerm::load(&cx)),
             metrics: Metrics::new(),
             monitor: Rc::new(Monitor::new(&cx)),
             observers: Rc::new(Observers::new(&cx)),
@@ -282,7 +285,7 @@ impl Daemon {
         runtime::spawn(Rc::clone(&self.status).run());
         runtime::spawn(Rc::clone(&self.holds).run());
         runtime::spawn(store_changes::run(Rc::clone(&self.cx)));
-        runtime::spawn(super::last_term::record(Rc::clone(&self.cx)));
+        runtime::spawn(Rc::clone(&self.last_term).record());
         self.observers.start();
         runtime::spawn(events::run(Rc::clone(&self.cx), shared.clone()));
         let peers = Rc::clone(&self.peers);

@@ -2,6 +2,7 @@
 
 mod fencing;
 mod findings;
+mod last_term;
 mod metrics;
 mod notify;
 mod operators;
@@ -168,6 +169,12 @@ impl Daemon {
             std::thread::sleep(Duration::from_millis(20));
         }
     }
+}
+
+/// Sends a request from another thread, so that the test can play the data thread.
+fn send_request(daemon: &Daemon, request: Request) -> JoinHandle<Response> {
+    let mut client = daemon.client();
+    std::thread::spawn(move || client.request(&request).unwrap())
 }
 
 fn is_command(message: &ToData) -> bool {

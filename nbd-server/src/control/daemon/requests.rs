@@ -23,7 +23,6 @@ use crate::control::adjust::{Order, Parts, Reload};
 use crate::control::admin::Handler;
 use crate::control::common::deadlines::deadline_in;
 use crate::control::common::{Caller, LinkState};
-use crate::control::last_term;
 use repl_cluster::node::listen::ListenError;
 
 /// The time-out for adding or growing volumes after SIGHUP, which carries no time-out itself.
@@ -281,9 +280,7 @@ impl Daemon {
                 reservation_ms,
                 force,
             } => self.restarts.prepare(reservation_ms, force).await.map(done),
-            Request::Resume { timeout_ms } => {
-                last_term::resume(&self.cx, timeout_ms).await.map(done)
-            }
+            Request::Resume { timeout_ms } => self.last_term.resume(timeout_ms).await.map(done),
             Request::PromoteToMount { timeout_ms } => {
                 let deadline = deadline_in(timeout_ms);
                 let promote = AdminCommand::Promote { deadline };
@@ -340,8 +337,7 @@ impl Daemon {
             }
             AdminCommand::Force { .. } => run.await.map_err(|error| self.add_fencing_note(error)),
             AdminCommand::Demote => {
-                run.await?;
-                last_term::forget(&self.cx);
+                self.last_term.demote(run).await?;
                 Ok(self.service.demotion_notice())
             }
             AdminCommand::StopVerify => {

@@ -9,12 +9,6 @@ fn refused(code: u8, message: &str) -> AdminError {
     AdminError::new(code.try_into().unwrap(), message)
 }
 
-/// Sends a request from another thread, so that the test can play the data thread.
-fn send_request(daemon: &Daemon, request: Request) -> JoinHandle<Response> {
-    let mut client = daemon.client();
-    std::thread::spawn(move || client.request(&request).unwrap())
-}
-
 fn disconnect(daemon: &Daemon, peer: &str) -> Option<String> {
     let peer = peer.to_owned();
     let send_request = send_request(daemon, Request::Disconnect { peer });
