@@ -31,6 +31,8 @@ pub(super) struct Pages<B> {
     is_flushing: bool,
     /// Whether a flush failed during the round.
     may_be_lost: bool,
+    /// The superblock version at which the need for a summary was last examined.
+    examined_version: Option<u64>,
     /// [`ROUND_PAGES_MAX`], except in tests.
     pub(super) round_pages_max: usize,
 }
@@ -104,6 +106,7 @@ impl<B: Buffer> Pages<B> {
             unflushed: Vec::with_capacity(ROUND_PAGES_MAX),
             is_flushing: false,
             may_be_lost: false,
+            examined_version: None,
             round_pages_max: ROUND_PAGES_MAX,
         }
     }
@@ -298,8 +301,13 @@ impl<M: Memory> Disk<M> {
     pub(crate) fn summarize(&mut self, pages: usize, start_bytes_max: u64) -> Option<Vec<u8>> {
         // The superblock's version identifies a summary, so it must have risen since the last one.
         let has_new_version = self.is_version_durable(self.pages_after.max(self.jobs_after));
-        if !self.sums.is_summarizing() && has_new_version {
-            let version = self.metadata.durable_version();
+        let version = self.metadata.durable_version();
+        // Examining the table costs more than a turn. Its regions grow, and its pages become clean,
+        // only together with a write of the superblock.
+        if !self.sums.is_summarizing()
+            && has_new_version
+            && self.pages.examined_version.replace(version) != Some(version)
+        {
             (self.sums).begin_summary(version, &self.pages.unflushed, start_bytes_max);
         }
         self.sums.summarize(pages)
