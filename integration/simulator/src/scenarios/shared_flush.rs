@@ -65,7 +65,7 @@ fn several_writers_commit_nearly_as_fast_as_one() {
             let us = mean_commit_us(&mut c, writers);
             println!("layout {layout}, {writers} writers: {us} µs, and one {one_us} µs");
             assert!(
-                us <= one_us + 250 + writers * 2 / 3 * TURN_NS / US,
+                us <= one_us + 200 + writers * 2 / 3 * TURN_NS / US,
                 "{writers}: {us} µs"
             );
             c.conclude();

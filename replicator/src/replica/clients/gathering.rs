@@ -73,12 +73,13 @@ pub(super) struct Gathering {
 }
 
 impl Gathering {
-    /// Notes the arrival of a small write. `commit_ns` is the measured time of a commit. Returns
-    /// whether its batch may wait.
+    /// Notes the arrival of a small write. `commit_ns` is the measured time of a commit, or 0
+    /// before the first one. Returns whether its batch may wait.
     #[inline]
     pub(super) fn on_arrival(&mut self, commit_ns: u64, now: Time) -> bool {
         self.end_round_if_due(now);
-        if commit_ns < COMMIT_NS_MIN && self.has_two_unanswered() {
+        let is_fast = (1..COMMIT_NS_MIN).contains(&commit_ns);
+        if is_fast && self.has_two_unanswered() {
             self.wait.get_or_insert(Wait {
                 half_suffices_at: now,
                 until: now.after(COMMIT_NS_MIN),
