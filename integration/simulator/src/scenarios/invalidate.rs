@@ -84,6 +84,10 @@ fn a_blank_node_is_filled_without_a_stage_through_a_crash_at_any_time() {
         let (deadline, peer) = (c.deadline(A, 60 * SECOND), node_id(C));
         c.admin(A, AdminCommand::Replace { peer, deadline });
         assert!(c.run_until(10 * SECOND, |c| c.nodes[C].resync.in_place));
+        if step == 0 {
+            let refused = format!("{:?}", c.promote(C, SECOND));
+            assert!(refused.contains("a resync is writing"), "{refused}");
+        }
         c.run_for(step * SECOND / 100);
         c.crash(C, POWER);
         c.nodes[C].io.slow[STORE] = 1;

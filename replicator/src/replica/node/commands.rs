@@ -205,7 +205,7 @@ impl<M: Memory> Replica<M> {
         } else if let error @ Err(_) = ballots::check_campaign(conditions) {
             Some(error)
         } else if conditions.has(Condition::Inconsistent) {
-            Some(Err(ballots::inconsistent_error(conditions)))
+            Some(Err(ballots::inconsistent_error(conditions, &self.disk)))
         } else {
             self.ballots.promote(Some(id), self.env.now(), deadline);
             None

@@ -29,7 +29,7 @@ pub(crate) fn check_force<M: Memory>(cx: &Context<'_, M>) -> AdminResult {
         return Err(AdminError::NoData(text.into()));
     }
     let text = match cx.conditions.obstacle_to(Action::Force) {
-        Some(Condition::Inconsistent) => return Err(inconsistent_error(cx.conditions)),
+        Some(Condition::Inconsistent) => return Err(inconsistent_error(cx.conditions, cx.disk)),
         _ if cx.disk.merge_lacks_room() => return Err(text::merge_lacks_room()),
         Some(Condition::Merging) => {
             "this node is applying a resync to its stores, which needs no peer: try again when \

@@ -27,11 +27,12 @@ use crate::wire::hello::FEATURE_LEVEL;
 pub(crate) const NOMINATION_MS_MAX: u32 = 86_400_000;
 
 /// The refusal to promote an inconsistent node.
-pub(crate) fn inconsistent_error(conditions: Conditions) -> AdminError {
+pub(crate) fn inconsistent_error<M: Memory>(conditions: Conditions, disk: &Disk<M>) -> AdminError {
     let text = if conditions.has(Condition::ForeignStores) {
         let text = "this node is Inconsistent: a store is not the one that it wrote";
         return AdminError::NoData(message!([SeeStatus], "{text}"));
-    } else if conditions.has(Condition::Blank) {
+    } else if disk.superblock().uuid == ResourceUuid(0) {
+        // Once a Primary has admitted the node, its stores may be half copied.
         "this node is Inconsistent: it was created with --seed and needs a resync from a Primary. \
          To start a new resource from its stores, create it with --adopt instead of --seed"
     } else {
@@ -371,7 +372,7 @@ fn check_win<M: Memory>(cx: &Context<'_, M>, nodes: &[NodeReport]) -> AdminResul
             return Err(AdminError::NoData(message!([SeeAllNodes], "{text}")));
         }
         None => return Ok(()),
-        Some(Condition::Inconsistent) => return Err(inconsistent_error(cx.conditions)),
+        Some(Condition::Inconsistent) => return Err(inconsistent_error(cx.conditions, cx.disk)),
         Some(Condition::Merging) => {
             "this node is applying a resync to its stores: promote it when that is done"
         }
