@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use repl_cluster::admin::activity::{Counters, Tally, per_second};
 use repl_cluster::admin::primary::primary_among;
+use repl_cluster::admin::quorums::plain_quorum_of;
 use repl_cluster::admin::{Code, Status, Suspended};
 use repl_cluster::config::{Config, NodeRole};
 use serde::Serialize;
@@ -140,11 +141,15 @@ fn wait(
             latency_ms: None,
         })
     };
+    // The lease outlasts the last connection for a moment, and so does a standby's membership.
+    let lacks_copies = primary.seq.admitted > primary.seq.committed
+        && !plain_quorum_of(primary).copies().is_majority();
     let (node, latency) = match (primary.suspended, interval.awaited(config, primary)) {
         (Suspended::User, _) => return at_primary(Part::Hold),
         // Heartbeats queue behind the writes, so a slow link can also cost the lease. And it keeps
         // the journal full of records that are not committed.
         (_, Some(awaited)) if primary.has(Code::SlowLink) => awaited,
+        _ if lacks_copies => return at_primary(Part::Quorum),
         (Suspended::No, _) if is_full(primary) => return at_primary(Part::Stores),
         (Suspended::No, awaited) => awaited?,
         _ => return at_primary(Part::Quorum),

@@ -79,6 +79,17 @@ fn the_policy_and_the_state_decide_which_copies_are_needed() {
 }
 
 #[test]
+fn writes_wait_for_a_majority_before_the_lease_has_ended() {
+    let found = waits([1, 1, 1], [0, 0], |_, report| {
+        report.seq.admitted = report.seq.committed.map(|seq| seq + 1);
+        for peer in &mut report.peers {
+            peer.connection = Connection::Connecting;
+        }
+    });
+    assert_eq!(found, "Quorum pbx-a");
+}
+
+#[test]
 fn a_rate_covers_only_its_interval() {
     let at = |time_ms, writes| {
         let mut counters = Counters {
