@@ -258,12 +258,13 @@ fn an_operator_promotes_the_target_while_it_switches_its_image() {
     for seed in 0..12 {
         let mut c = past_the_journal(seed, Options::default());
         c.nodes[C].io.slow[META] = 300;
-        c.nodes[C].io.slow[STORE] = 400;
+        c.nodes[C].io.slow[STORE] = 1000;
         c.restart(C);
         assert!(c.run_until(20 * SECOND, is_switching_image));
         c.must_demote(A);
         c.run_for(seed * 2 * MS);
-        c.must_promote(C);
+        // The promotion waits until the merge has ended, which takes 5 to 12 s.
+        assert_eq!(c.promote(C, 20 * SECOND), Ok(()));
         assert!(!is_merging(&c));
         c.read_all(C);
         c.conclude();
