@@ -32,6 +32,9 @@ const BLOCK_NS: u64 = 488_000;
 /// The highest price of a block (1 MiB/s).
 const BLOCK_NS_MAX: u64 = 8 * BLOCK_NS;
 
+/// A wait ends this long before its pauses have passed, so that a late timer does not lower the rate.
+const LEAD_NS: u64 = 1_000_000;
+
 /// A write is sequential only if it continues one of this many newest records. A random page of a
 /// table often has an older neighbour in the journal.
 const RECENT_RECORDS: u64 = 1024;
@@ -53,12 +56,13 @@ enum Pattern {
 const PATTERNS: usize = 4;
 
 impl Pattern {
-    /// Shorter pauses are added up, because each wait costs a timer. Small writes then also share a
-    /// write to the journal, which leaves the disk's operations to the stores.
+    /// Shorter pauses are added up. Small writes then share a write to the journal, which leaves the
+    /// disk's operations to the stores. With longer waits, a commit waits longer for one of the
+    /// device's requests, which the parked writes hold.
     fn wait_ns_min(self) -> u64 {
         match self {
-            Self::Large => 1_000_000,
-            _ => 4_000_000,
+            Self::Large => 0,
+            _ => 2_000_000,
         }
     }
 }
@@ -126,6 +130,13 @@ impl Slowdown {
     /// store hangs.
     fn large_blocks_max(&self) -> u64 {
         self.ring_blocks * 3 / 4
+    }
+
+    /// The records that count as a full journal. Trims take hardly any blocks. Without this limit, a
+    /// small journal would hold many seconds of their work, and fill up behind them.
+    #[inline]
+    fn records_max(&self) -> u64 {
+        self.ring_blocks.min(UNAPPLIED_MAX as u64)
     }
 
     /// Returns the price of a block for a lag of large writes.
@@ -199,8 +210,9 @@ impl<M: Memory> Disk<M> {
         let slowdown = &mut self.slowdown;
         let pauses = &mut slowdown.pauses[usize::from(cost.volume.0)][cost.pattern as usize];
         pauses.paid_at = now.max(pauses.paid_at).after(pause_ns);
-        if pauses.paid_at.since(now) > cost.pattern.wait_ns_min() {
-            pauses.until = pauses.paid_at;
+        let wait_ns = pauses.paid_at.since(now).saturating_sub(LEAD_NS);
+        if wait_ns > cost.pattern.wait_ns_min() {
+            pauses.until = now.after(wait_ns);
             slowdown.last_end = slowdown.last_end.max(pauses.until);
         }
     }
@@ -210,7 +222,7 @@ impl<M: Memory> Disk<M> {
     pub(crate) fn is_lagging(&self) -> bool {
         let (log, slowdown) = (&self.log, &self.slowdown);
         let may_lag = log.large_blocks() > slowdown.free_blocks
-            || log.unapplied().len() > UNAPPLIED_MAX / 2
+            || log.unapplied().len() as u64 > slowdown.records_max() / 2
             || log.used_bytes() > log.ring_bytes() / 2;
         // No price is higher than that of large writes.
         may_lag && self.block_ns(Pattern::Large) > 0
@@ -232,7 +244,7 @@ impl<M: Memory> Disk<M> {
         let lag = backlog(log, log.applied_number(), end);
         let free_quarters = if pattern == Pattern::Received { 3 } else { 2 };
         let price = |used, room| price_ns(used, room * free_quarters / 4, room);
-        let mut ns = price(lag.records, UNAPPLIED_MAX as u64)
+        let mut ns = price(lag.records, self.slowdown.records_max())
             .max(price(lag.blocks, self.slowdown.ring_blocks));
         if pattern == Pattern::Large {
             let uncommitted_blocks = log.tail().position - log.tail_before(end).position;

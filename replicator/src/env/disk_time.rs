@@ -5,7 +5,8 @@
 //! milliseconds. The kinds are counted apart, so that a hung undo file does not slow the stores.
 //!
 //! Small operations are also limited to as many as keep the disk busy. More would only queue ahead
-//! of the next commit.
+//! of the next commit. While clients read from a store, that holds for blocks too. The disk is then
+//! sometimes idle, which would cost a copy up to a quarter of its rate if it held always.
 //!
 //! The rate includes the disks' idle time. A cloud's disk is fast for a short burst, and a rate from
 //! its busy time alone would promise too much. The limit still rises within a few periods.
@@ -43,6 +44,12 @@ const JOURNAL_PERIOD_NS: u64 = 200_000_000;
 
 /// The smallest limit (512 KiB).
 const LIMIT_BLOCKS_MIN: u64 = 128;
+
+/// The smallest limit while clients read (128 KiB).
+const READ_LIMIT_BLOCKS_MIN: u64 = 32;
+
+/// Clients count as reading for this long after a read.
+const READING_NS: u64 = 200_000_000;
 
 /// The smallest limit of operations. With three, a cloud's ordinary disk is sometimes idle.
 const OPERATIONS_MIN: u64 = 4;
@@ -276,6 +283,7 @@ pub(crate) struct DiskTime {
     done: Done,
     done_operations: Done,
     files: [FileTime; VOLUMES_MAX + 1],
+    reading_until: Time,
 }
 
 impl DiskTime {
@@ -305,7 +313,12 @@ impl DiskTime {
     }
 
     fn limit_blocks(&self) -> u64 {
-        (self.done.per_period() / LIMITS_PER_PERIOD).max(LIMIT_BLOCKS_MIN)
+        let done = self.done.per_period();
+        if self.done.period_began < self.reading_until {
+            (done * self.latency_ns / self.period_ns()).max(READ_LIMIT_BLOCKS_MIN)
+        } else {
+            (done / LIMITS_PER_PERIOD).max(LIMIT_BLOCKS_MIN)
+        }
     }
 
     /// The operations that the disks have lately done in [`LATENCIES`] latencies.
@@ -331,6 +344,11 @@ impl DiskTime {
             self.end_period_if_due(now);
             self.blocks[kind as usize] += work.blocks_max();
             self.background_operations[kind as usize] += 1;
+        } else if let Target::Data(file) = target
+            // A distant store has its own queue, and a lower limit would only slow its start.
+            && self.files[file.index()].latency_ns <= DISTANT_FACTOR * self.latency_ns
+        {
+            self.reading_until = now.after(READING_NS);
         }
         let (ahead, probe_blocks_max) = match target {
             Target::Data(file) => {

@@ -14,6 +14,7 @@ const RECORDINGS: usize = 1;
 const MIB_BLOCKS: u64 = 256;
 const JOURNAL_MIB: u64 = 64;
 const COPY_MIB: u64 = 3 * JOURNAL_MIB;
+const PAGE_BLOCKS: u64 = 2;
 
 /// The kernel's device has this many requests of this size in flight.
 const DEPTH: usize = 32;
@@ -21,8 +22,8 @@ const REQUEST_BLOCKS: u64 = 32;
 
 const COMMIT_NS_MAX: u64 = 80 * MS;
 
-/// Two hosts in a cloud, with undo and the default memory.
-fn site(mb_per_second: [u64; 2]) -> Cluster {
+/// Two or three hosts in a cloud, with undo and the default memory.
+fn site<const HOSTS: usize>(mb_per_second: [u64; HOSTS]) -> Cluster {
     let undo = UndoConfig {
         bytes: (2 * COPY_MIB) << 20,
         times: UndoTimes::keeping(86_400_000),
@@ -34,8 +35,12 @@ fn site(mb_per_second: [u64; 2]) -> Cluster {
         journal_bytes: JOURNAL_MIB << 20,
         disk_ns: 600 * US,
         net_ns: 500 * US,
-        undo: vec![Some(undo); 2],
-        ..pair()
+        undo: vec![Some(undo); HOSTS],
+        ..if HOSTS == 2 {
+            pair()
+        } else {
+            Options::default()
+        }
     };
     let mut c = serving(1, options);
     for (node, rate) in c.nodes.iter_mut().zip(mb_per_second) {
@@ -152,41 +157,81 @@ fn the_slowest_disk_sets_the_rate_of_a_copy_and_its_node_stays() {
     }
 }
 
-/// Writes scattered pages of 8 KiB beside a database's log in the same volume, until the journal has
-/// been full twice. Each disk has that many operations a second. Returns the pages per second, and
-/// the median commit in ms.
-fn rewrite(operations_per_second: [u64; 2], commit_ns_max: u64) -> [u64; 2] {
-    const PAGE_BLOCKS: u64 = 2;
-    const PAGES: u64 = COPY_MIB * MIB_BLOCKS / PAGE_BLOCKS;
-    const WRITTEN_PAGES: u64 = 2 * JOURNAL_MIB * MIB_BLOCKS / PAGE_BLOCKS;
+#[test]
+fn a_read_waits_for_little_of_a_write_back() {
     let mut c = site([125; 2]);
+    copy(&mut c);
+    c.must_write(A, DATABASE, 0, 8);
+    c.run_for(2 * WRITE_BACK);
+    let (first, mut copier, mut waits_ns) = (c.now, Copier::default(), Vec::new());
+    while copier.step(&mut c) {
+        let (began, read) = (c.now, c.read(A, DATABASE, 0, 4));
+        while !is_done(&c, read) {
+            c.run_for(250 * US);
+            copier.step(&mut c);
+        }
+        waits_ns.push(c.now - began);
+    }
+    let mean_us = waits_ns.iter().sum::<u64>() / waits_ns.len() as u64 / US;
+    let rate = COPY_MIB * SECOND / (c.now - first);
+    println!("{rate} MiB/s, and reads of {mean_us} µs");
+    assert!(mean_us <= 2000 && rate >= 21, "{mean_us} µs, {rate} MiB/s");
+}
+
+/// Returns a site whose recordings have old data. Each disk has that many operations a second.
+fn used_site<const HOSTS: usize>(operations_per_second: [u64; HOSTS]) -> Cluster {
+    let mut c = site([125; HOSTS]);
     copy(&mut c);
     for (node, operations) in c.nodes.iter_mut().zip(operations_per_second) {
         node.io.device.transfer_ns_min = SECOND / operations;
     }
+    c
+}
+
+/// Sends `count` requests to scattered pages of 8 KiB, beside a database's log in the same volume.
+/// Returns the requests per second, and the median commit in ms.
+fn scatter(
+    c: &mut Cluster,
+    count: u64,
+    commit_ns_max: u64,
+    mut send: impl FnMut(&mut Cluster, u64) -> u64,
+) -> [u64; 2] {
+    const PAGES: u64 = COPY_MIB * MIB_BLOCKS / PAGE_BLOCKS;
     let mut database = Database::new(RECORDINGS, commit_ns_max);
     let mut rng = crate::rng::Rng::stream(1, "pages");
-    let (began, mut requests, mut left) = (c.now, Vec::new(), WRITTEN_PAGES);
+    let (began, mut requests, mut left) = (c.now, Vec::new(), count);
     while left > 0 || !requests.is_empty() {
-        requests.retain(|id| !is_done(&c, *id));
+        requests.retain(|id| !is_done(c, *id));
         while requests.len() < DEPTH && left > 0 {
-            let page = 1 + rng.below(PAGES - 1);
-            requests.push(c.write(A, RECORDINGS, page * PAGE_BLOCKS, PAGE_BLOCKS));
+            requests.push(send(c, (1 + rng.below(PAGES - 1)) * PAGE_BLOCKS));
             left -= 1;
         }
-        database.step(&mut c);
+        database.step(c);
         assert_eq!(c.peer_view(A, B).membership, Membership::Full);
-        assert!(c.now < began + 100 * SECOND, "the rewrite stands still");
+        assert!(c.now < began + 200 * SECOND, "the work stands still");
     }
     database.waits_ns.sort_unstable();
     let median_ns = database.waits_ns[database.waits_ns.len() / 2];
-    let rate = WRITTEN_PAGES * SECOND / (c.now - began);
+    let rate = count * SECOND / (c.now - began);
+    println!(
+        "{rate} a second, and commits of {} µs, up to {} ms",
+        median_ns / US,
+        database.longest_ns / MS
+    );
     [rate, median_ns / MS]
+}
+
+/// Writes pages until the journal has been full twice.
+fn rewrite(c: &mut Cluster, commit_ns_max: u64) -> [u64; 2] {
+    let pages = 2 * JOURNAL_MIB * MIB_BLOCKS / PAGE_BLOCKS;
+    scatter(c, pages, commit_ns_max, |c, block| {
+        c.write(A, RECORDINGS, block, PAGE_BLOCKS)
+    })
 }
 
 #[test]
 fn a_commit_passes_the_pages_of_a_rewrite_that_fills_the_journal() {
-    let found @ [rate, median_ms] = rewrite([3000; 2], COMMIT_NS_MAX);
+    let found @ [rate, median_ms] = rewrite(&mut used_site([3000; 2]), COMMIT_NS_MAX);
     assert!(rate >= 1400 && median_ms <= 6, "{found:?}");
 }
 
@@ -195,9 +240,33 @@ fn the_slowest_disk_sets_the_rate_of_a_rewrite_and_its_node_stays() {
     // A commit cannot pass the pages that wait for a slower standby.
     let cases = [([10_000, 3000], 200 * MS), ([3000, 10_000], COMMIT_NS_MAX)];
     for (operations, commit_ns_max) in in_shard(cases.into_iter()) {
-        let [rate, _] = rewrite(operations, commit_ns_max);
+        let [rate, _] = rewrite(&mut used_site(operations), commit_ns_max);
         assert!(rate >= 1400, "{operations:?}: {rate}");
     }
+}
+
+/// P7.
+#[test]
+fn one_slow_disk_of_three_does_not_slow_a_rewrite() {
+    let mut c = used_site([3000, 3000, 500]);
+    let found @ [rate, median_ms] = rewrite(&mut c, COMMIT_NS_MAX);
+    assert!(rate >= 1400 && median_ms <= 6, "{found:?}");
+    let end = c.nodes[A].view.committed;
+    assert!(c.run_until(100 * SECOND, |c| c.nodes[C].view.applied >= end));
+}
+
+/// A trim takes no blocks of the journal, but one of its records.
+#[test]
+fn a_commit_passes_a_flood_of_small_trims() {
+    let (mut c, mut backlog_max) = (used_site([3000; 2]), 0);
+    let records = JOURNAL_MIB * MIB_BLOCKS;
+    let [_, median_ms] = scatter(&mut c, 2 * records, COMMIT_NS_MAX, |c, block| {
+        let view = &c.nodes[A].view;
+        backlog_max = backlog_max.max(view.admitted.0 - view.applied.0);
+        c.zero(A, RECORDINGS, block, 1)
+    });
+    assert!(backlog_max > records / 2, "no trim was slowed");
+    assert!(median_ms <= 6, "{median_ms} ms");
 }
 
 /// Returns a site with fast journals, whose stores answer after 20 ms and take 200 MB/s.
@@ -223,7 +292,7 @@ fn distant_stores_are_judged_by_their_own_speed() {
     let verified = COPY_MIB * SECOND / (c.now - began);
     let rates = [fresh, over_old_data, verified];
     assert!(
-        fresh >= 85 && over_old_data >= 20 && verified >= 32,
+        fresh >= 95 && over_old_data >= 20 && verified >= 32,
         "{rates:?} MiB/s"
     );
 }
