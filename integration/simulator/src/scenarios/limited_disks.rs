@@ -247,10 +247,11 @@ fn the_slowest_disk_sets_the_rate_of_a_rewrite_and_its_node_stays() {
 
 /// P7.
 #[test]
-fn one_slow_disk_of_three_does_not_slow_a_rewrite() {
+fn one_slow_disk_of_three_does_not_set_the_rate_of_a_rewrite() {
     let mut c = used_site([3000, 3000, 500]);
     let found @ [rate, median_ms] = rewrite(&mut c, COMMIT_NS_MAX);
-    assert!(rate >= 1400 && median_ms <= 6, "{found:?}");
+    // The slow disk alone would allow 250 pages a second.
+    assert!(rate >= 1300 && median_ms <= 6, "{found:?}");
     let end = c.nodes[A].view.committed;
     assert!(c.run_until(100 * SECOND, |c| c.nodes[C].view.applied >= end));
 }

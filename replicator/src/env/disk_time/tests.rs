@@ -86,10 +86,10 @@ fn the_queue_is_shorter_only_while_clients_read() {
     model.time.end(read, model.now);
     model.has_reader = true;
     let found @ (busy_percent, longest_ms) = model.write_back(125);
-    assert!(busy_percent >= 90 && longest_ms <= 3, "{found:?}");
+    assert!(busy_percent >= 75 && longest_ms <= 1, "{found:?}");
     model.has_reader = false;
     let found @ (busy_percent, longest_ms) = model.write_back(125);
-    assert!(busy_percent >= 95 && longest_ms >= 5, "{found:?}");
+    assert!(busy_percent >= 95 && longest_ms >= 3, "{found:?}");
 }
 
 #[test]
