@@ -646,8 +646,9 @@ fn a_merging_node_is_not_reported_as_applied_or_drained() {
     c.nodes[C].io.slow[STORE] = 100;
     c.restart(C);
     assert!(c.run_until(10 * SECOND, is_merging));
-    // C has all the data, but part of it is still in the stage.
-    let deadline = c.deadline(A, 5 * MS);
+    // C has all the data, but part of it is still in the stage. The hold has time for A's own
+    // stores, but not for the merge.
+    let deadline = c.deadline(A, 30 * MS);
     let held = c.admin(A, AdminCommand::SuspendIo { deadline });
     let drain = c.admin(C, AdminCommand::Drain);
     assert_eq!(c.answer(held, SECOND), Some(Ok(())));
