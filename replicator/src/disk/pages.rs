@@ -315,6 +315,8 @@ impl<M: Memory> Disk<M> {
 
     /// Handles the driver's report on whether it stored the summary durably.
     pub(crate) fn summary_kept(&mut self, is_kept: bool) {
+        // A failed summary is tried again, even if an idle node writes no further superblock.
+        self.pages.examined_version = None;
         if let Some(summary) = self.sums.summary_kept(is_kept) {
             self.pages_after = self.update_superblock(|sb| sb.summary = Some(summary));
         }
