@@ -50,7 +50,7 @@ fn a_term_that_has_ended_in_this_process_is_never_resumed() {
     let dir = TempDir::new().unwrap();
     let daemon = restarted_primary(&dir);
     become_primary(&daemon, 8);
-    // The snapshot changes before the control thread is told.
+    // The snapshot changes before the control thread gets `Changed`.
     daemon.snapshot.lock().unwrap().view.role = Role::Secondary;
     assert_eq!(resumed_term(&daemon), None);
 }
