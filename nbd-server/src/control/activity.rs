@@ -89,6 +89,7 @@ impl Activity {
             volumes: volumes.collect(),
             journal: tally(meters.disk(DiskFile::Journal, DiskKind::Write)),
             disk_silent_nanos: snapshot.queues.disk_silent_nanos,
+            slowed_nanos: meters.slowed_nanos.get(),
             peers: peers.collect(),
         }
     }

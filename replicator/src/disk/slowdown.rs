@@ -217,6 +217,12 @@ impl<M: Memory> Disk<M> {
         }
     }
 
+    /// Returns the end of the last wait, which may have passed.
+    #[inline]
+    pub(crate) fn slowed_until(&self) -> Time {
+        self.slowdown.last_end
+    }
+
     /// Whether any writes are slowed, so that clients wait for the write-back.
     #[inline]
     pub(crate) fn is_lagging(&self) -> bool {

@@ -268,6 +268,13 @@ impl<M: Memory> Replica<M> {
         self.disk.has_zeroing_backlog() && self.clients.has_written_lately(self.env.now())
     }
 
+    /// Until when some writes must wait, so that this node's stores can follow its journal.
+    #[inline]
+    #[must_use]
+    pub fn slowed_until(&self) -> Time {
+        self.disk.slowed_until()
+    }
+
     /// The volumes that this node's stores have.
     #[must_use]
     pub fn volumes(&self) -> &Volumes {

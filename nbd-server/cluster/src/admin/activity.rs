@@ -107,6 +107,8 @@ pub struct Counters {
     pub journal: Tally,
     /// The age of the oldest pending disk operation, once it counts as hung.
     pub disk_silent_nanos: u64,
+    /// The time for which some writes had to wait, so that the stores could follow the journal.
+    pub slowed_nanos: u64,
     /// The acknowledgements, by peer.
     pub peers: BTreeMap<String, Acknowledgements>,
 }
@@ -118,6 +120,7 @@ impl Counters {
         let mut interval = self.clone();
         interval.time_ms = self.time_ms.saturating_sub(before.time_ms);
         interval.journal = self.journal.since(before.journal);
+        interval.slowed_nanos = self.slowed_nanos.saturating_sub(before.slowed_nanos);
         for (name, now) in &mut interval.volumes {
             // A new volume may have inherited the meters of a removed one.
             let before = *before.volumes.get(name).unwrap_or(now);

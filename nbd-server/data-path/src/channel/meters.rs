@@ -182,6 +182,8 @@ pub struct Meters {
     pub turns: Counter,
     /// The time that the data thread was idle.
     pub idle_nanos: Counter,
+    /// The time for which some writes had to wait for the stores.
+    pub slowed_nanos: Counter,
 }
 
 impl Meters {

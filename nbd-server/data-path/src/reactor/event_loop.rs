@@ -316,8 +316,9 @@ impl Server {
     fn turn(&mut self) {
         let mut completions = std::mem::take(&mut self.completions);
         self.engine.ring.reap(&mut completions);
+        let last_turn_at = self.engine.now;
         self.read_clocks();
-        self.begin_turn();
+        self.count_turn(last_turn_at);
         let is_light = self.only_moves_bytes(&completions);
         for completion in completions.drain(..) {
             self.dispatch(completion);
@@ -353,12 +354,14 @@ impl Server {
         }
     }
 
-    fn begin_turn(&mut self) {
+    fn count_turn(&mut self, last_turn_at: Time) {
         let (now, meters) = (self.engine.now, &self.engine.meters);
         meters.turns.add(1);
         if let Some(since) = self.idle_since.take() {
             meters.idle_nanos.add(now.since(since));
         }
+        let slowed_until = self.engine.core.slowed_until().min(now);
+        meters.slowed_nanos.add(slowed_until.since(last_turn_at));
     }
 
     fn dispatch(&mut self, completion: Completion<Tag>) {

@@ -65,7 +65,7 @@ pub(crate) struct Wait {
 pub(crate) enum Part {
     /// The disk of the node's journal.
     Disk,
-    /// The node's stores, which empty its full journal.
+    /// The node's stores, which cannot keep up with its journal.
     Stores,
     /// The network from the Primary to the node.
     Link,
@@ -133,7 +133,10 @@ fn wait(
     interval: &Counters,
     measured: &[Measured<'_>],
 ) -> Option<Wait> {
-    let is_full = |report: &Status| report.codes(config).contains(&Code::JournalFull);
+    let stores_lag = |report: &Status, interval: &Counters| {
+        let is_slowed = interval.slowed_nanos / 1_000_000 > interval.time_ms / 4;
+        is_slowed || report.codes(config).contains(&Code::JournalFull)
+    };
     let at_primary = |part| {
         Some(Wait {
             part,
@@ -150,7 +153,7 @@ fn wait(
         // the journal full of records that are not committed.
         (_, Some(awaited)) if primary.has(Code::SlowLink) => awaited,
         _ if lacks_copies => return at_primary(Part::Quorum),
-        (Suspended::No, _) if is_full(primary) => return at_primary(Part::Stores),
+        (Suspended::No, _) if stores_lag(primary, interval) => return at_primary(Part::Stores),
         (Suspended::No, awaited) => awaited?,
         _ => return at_primary(Part::Quorum),
     };
@@ -161,7 +164,7 @@ fn wait(
     {
         _ if node == primary.node => Part::Disk,
         None => Part::Peer,
-        Some((report, _)) if is_full(report) => Part::Stores,
+        Some((report, own)) if stores_lag(report, own) => Part::Stores,
         Some((report, own)) if is_disk_bound(report, own, latency) => Part::Disk,
         Some(_) => Part::Link,
     };

@@ -54,7 +54,7 @@ fn conclusion(top: &Top) -> String {
     let node = &wait.node;
     let part = match wait.part {
         Part::Disk => format!("the journal's disk on {node}"),
-        Part::Stores => format!("the stores' disk on {node}, whose journal is full"),
+        Part::Stores => format!("the stores' disk on {node}, which cannot keep up with them"),
         Part::Link => format!("the link from {primary} to {node}"),
         Part::Peer => format!("the disk or link of {node}"),
         Part::Quorum => "a majority of the nodes; run replctl status --all".to_owned(),
@@ -62,7 +62,7 @@ fn conclusion(top: &Top) -> String {
     };
     match wait.latency_ms {
         Some(ms) if ms < SLOW_MS && wait.part != Part::Stores => {
-            format!("a write takes {}; its slowest part is {part}", latency(ms))
+            format!("the slowest part of a write is {part} ({})", latency(ms))
         }
         Some(ms) => format!("writes wait for {part} ({})", latency(ms)),
         None => format!("writes wait for {part}"),

@@ -14,6 +14,16 @@ fn took(ms: u64) -> Tally {
 /// Returns what the Primary pbx-a waits for. `disks_ms` has the journals of pbx-a to pbx-c, or 0 for
 /// a silent node. `acks_ms` has the acknowledgements of pbx-b and pbx-c.
 fn waits(disks_ms: [u64; 3], acks_ms: [u64; 2], change: fn(&mut Config, &mut Status)) -> String {
+    waits_if_slowed([0; 3], disks_ms, acks_ms, change)
+}
+
+/// `slowed_ms` has the time for which each node has slowed writes, out of 2 s.
+fn waits_if_slowed(
+    slowed_ms: [u64; 3],
+    disks_ms: [u64; 3],
+    acks_ms: [u64; 2],
+    change: fn(&mut Config, &mut Status),
+) -> String {
     let mut config = repl_testing::Site::new("abc").config.clone();
     let mut reports = ["pbx-a", "pbx-b", "pbx-c"].map(|name| {
         let mut status = repl_testing::example_status();
@@ -25,10 +35,12 @@ fn waits(disks_ms: [u64; 3], acks_ms: [u64; 2], change: fn(&mut Config, &mut Sta
     });
     reports[0].role = Role::Primary;
     change(&mut config, &mut reports[0]);
-    let measured = reports.iter().zip(disks_ms).map(|(report, ms)| {
+    let nodes = reports.iter().zip(disks_ms).zip(slowed_ms);
+    let measured = nodes.map(|((report, ms), slowed_ms)| {
         let mut interval = Counters {
             time_ms: 2000,
             journal: took(ms),
+            slowed_nanos: slowed_ms * 1_000_000,
             ..Counters::default()
         };
         for (name, ms) in ["pbx-b", "pbx-c"].into_iter().zip(acks_ms) {
@@ -76,6 +88,19 @@ fn the_policy_and_the_state_decide_which_copies_are_needed() {
         with(|_, r| r.limits.journal.used = r.limits.journal.size),
         "Stores pbx-a"
     );
+}
+
+#[test]
+fn slowed_writes_wait_for_the_stores_of_a_node_that_they_need() {
+    for (slowed_ms, expected) in [
+        ([1500, 0, 0], "Stores pbx-a"),
+        ([0, 1500, 0], "Stores pbx-b"),
+        ([0, 0, 1500], "Link pbx-b"),
+        ([100, 100, 0], "Link pbx-b"),
+    ] {
+        let found = waits_if_slowed(slowed_ms, [1, 1, 1], [90, 500], |_, _| ());
+        assert_eq!(found, expected);
+    }
 }
 
 #[test]
