@@ -1,7 +1,7 @@
 #!/bin/bash
 # Copies three times the journal to two hosts whose disks have a limited bandwidth: to fresh blocks, and
 # then over old data with undo. A database commits meanwhile. No commit may wait for a write-back, the
-# standby must stay, and the lease must not end. All time-outs are the defaults.
+# standby must stay, the lease must not end, and "top" must name the stores. All time-outs are the defaults.
 #
 #   limited-disk.sh [MB-PER-SECOND [JOURNAL-MIB]]
 #
@@ -32,11 +32,15 @@ for n in "${names[@]}"; do start "$n" && wait_for 30 "$n answers" answers "$n"; 
 promote pbx-a
 wait_for 10 "the standby follows" caught_up pbx-b pbx-a
 
+top_names_stores() { ctl pbx-a top | tee "$T/top.log" | grep -q "^writes wait for the stores' disk on pbx-[ab]"; }
 logged=$(wc -l < "$T/pbx-a.log") failed=
 for what in "to fresh blocks" "over old data"; do
-    result=$(/usr/bin/python3 "$here/faults/copy_beside_commits.py" "$(uri pbx-a db)" "$(uri pbx-a recordings)" \
-        "$(sysfs_of "$T/pbx-a.disk")" "$(sysfs_of "$T/pbx-b.disk")") || failed=$what
-    say "a copy $what: $result"
+    /usr/bin/python3 "$here/faults/copy_beside_commits.py" "$(uri pbx-a db)" "$(uri pbx-a recordings)" \
+        "$(sysfs_of "$T/pbx-a.disk")" "$(sysfs_of "$T/pbx-b.disk")" > "$T/copy.log" &
+    copy=$!
+    wait_for 10 "top names the stores' disk" top_names_stores
+    wait $copy || failed=$what
+    say "a copy $what: $(cat "$T/copy.log")"
     ctl pbx-a mark "copied-$SECONDS" > "$T/mark.log" 2>&1 || die "mark"
 done
 ! tail -n +$((logged + 1)) "$T/pbx-a.log" | grep -iE 'dropped|lease|quorum' || die "the copy has disturbed the cluster"

@@ -277,6 +277,21 @@ fn an_apply_writes_more_checksum_pages_than_one_round_holds() {
     rig.check();
 }
 
+#[test]
+fn an_idle_node_repeats_a_summary_until_one_is_stored() {
+    let mut rig = Rig::new(13);
+    let records: Vec<_> = (0..7).map(|page| (WRITE, page * PAGE_BLOCKS, 1)).collect();
+    rig.append(&records);
+    rig.commit(Seq(7));
+    rig.settle();
+    for is_kept in [false, false, true] {
+        assert!(rig.disk.summarize(usize::MAX, 0).is_some());
+        rig.disk.summary_kept(is_kept);
+    }
+    rig.settle();
+    assert!(rig.disk.summarize(usize::MAX, 0).is_none());
+}
+
 /// A disk reports lost writes only once, to the flush that happens to come next.
 #[test]
 #[should_panic(expected = "a store cannot be written")]
