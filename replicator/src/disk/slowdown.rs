@@ -19,6 +19,7 @@
 use std::ops::Range;
 
 use super::apply::backlog;
+use super::writeback::Backlog;
 use super::{Disk, UNAPPLIED_MAX};
 use crate::env::OPERATION_BLOCKS;
 use crate::journal::batch::{self, Kind};
@@ -48,8 +49,9 @@ enum Pattern {
     /// Any other small write. It costs the stores an operation.
     Scattered,
     Large,
-    /// A Secondary's batch of small writes. No commit can pass it, so its price grows only from 3/4
-    /// of the journal. With equal disks, the Primary then does all of the slowing.
+    /// A Secondary's batch of small writes. No commit can pass it, so its price grows only from 13/16
+    /// of the journal. The Primary's backlog stays below that, so with equal disks it does all of the
+    /// slowing.
     Received,
 }
 
@@ -235,24 +237,31 @@ impl<M: Memory> Disk<M> {
     }
 
     /// Returns the most records for the next write-back. Room returns only at its end, so a long one
-    /// would drive the price up in a small journal.
+    /// would drive the backlog up to where a Secondary slows commits too. An ordinary write-back
+    /// takes a quarter of the journal, and is not divided.
     pub(super) fn window_records_max(&self) -> usize {
-        let records = match self.block_ns(Pattern::Scattered) {
-            0 => u64::MAX,
-            _ => self.slowdown.ring_blocks / 8,
-        };
-        usize::try_from(records).unwrap_or(usize::MAX)
+        let (lag, slowdown) = (self.lag(), &self.slowdown);
+        if lag.records <= slowdown.records_max() / 3 && lag.blocks <= slowdown.ring_blocks / 3 {
+            return usize::MAX;
+        }
+        usize::try_from(slowdown.records_max() / 16).expect("below UNAPPLIED_MAX")
+    }
+
+    /// Returns the committed records that the stores lack.
+    fn lag(&self) -> Backlog {
+        let end = self.committed_number(self.committed);
+        backlog(&self.log, self.log.applied_number(), end)
     }
 
     /// Returns the price of a block.
     fn block_ns(&self, pattern: Pattern) -> u64 {
-        let (log, end) = (&self.log, self.committed_number(self.committed));
-        let lag = backlog(log, log.applied_number(), end);
-        let free_quarters = if pattern == Pattern::Received { 3 } else { 2 };
-        let price = |used, room| price_ns(used, room * free_quarters / 4, room);
+        let (log, lag) = (&self.log, self.lag());
+        let free_sixteenths = if pattern == Pattern::Received { 13 } else { 8 };
+        let price = |used, room| price_ns(used, room * free_sixteenths / 16, room);
         let mut ns = price(lag.records, self.slowdown.records_max())
             .max(price(lag.blocks, self.slowdown.ring_blocks));
         if pattern == Pattern::Large {
+            let end = self.committed_number(self.committed);
             let uncommitted_blocks = log.tail().position - log.tail_before(end).position;
             let handled_blocks = uncommitted_blocks + self.applier.handled_large_blocks();
             let lag_blocks = log.large_blocks().saturating_sub(handled_blocks);

@@ -5,8 +5,8 @@
 //! milliseconds. The kinds are counted apart, so that a hung undo file does not slow the stores.
 //!
 //! Small operations are also limited to as many as keep the disk busy. More would only queue ahead
-//! of the next commit. While clients read from a store, that holds for blocks too. The disk is then
-//! sometimes idle, which would cost a copy up to a quarter of its rate if it held always.
+//! of the next commit. While clients commit or read, that holds for blocks too: the queue is *short*.
+//! The disk is then sometimes idle, which would cost a copy up to a fifth of its rate if it held always.
 //!
 //! The rate includes the disks' idle time. A cloud's disk is fast for a short burst, and a rate from
 //! its busy time alone would promise too much. The limit still rises within a few periods.
@@ -16,6 +16,7 @@
 //! its own latency and rate, and the higher limit applies.
 
 use crate::io::{DiskOp, Parts, SideFile};
+use crate::journal::log::LARGE_BLOCKS;
 use crate::memory::Buffer;
 use crate::types::*;
 use crate::undo::driver::UndoOp;
@@ -45,11 +46,11 @@ const JOURNAL_PERIOD_NS: u64 = 200_000_000;
 /// The smallest limit (512 KiB).
 const LIMIT_BLOCKS_MIN: u64 = 128;
 
-/// The smallest limit while clients read (128 KiB).
-const READ_LIMIT_BLOCKS_MIN: u64 = 32;
+/// The smallest limit of a short queue: three operations of 8 KiB, or two pieces of 64 KiB.
+const SHORT_LIMIT_BLOCKS_MIN: u64 = 32;
 
-/// Clients count as reading for this long after a read.
-const READING_NS: u64 = 200_000_000;
+/// The queue stays short for this long after a client's read, or a small write to the journal.
+const SHORT_NS: u64 = 200_000_000;
 
 /// The smallest limit of operations. With three, a cloud's ordinary disk is sometimes idle.
 const OPERATIONS_MIN: u64 = 4;
@@ -283,7 +284,9 @@ pub(crate) struct DiskTime {
     done: Done,
     done_operations: Done,
     files: [FileTime; VOLUMES_MAX + 1],
-    reading_until: Time,
+    short_until: Time,
+    /// Whether the queue was short when background work last began on a [`DataFile`].
+    is_short: bool,
 }
 
 impl DiskTime {
@@ -296,7 +299,7 @@ impl DiskTime {
             self.background_operations[kind as usize] < self.limit_operations();
         // The file's latency includes the transfer of a piece, so its limit has one too many.
         let pieces_blocks = own_blocks.saturating_sub(self.piece_blocks());
-        blocks < self.limit_blocks().max(pieces_blocks)
+        blocks + OPERATION_BLOCKS <= self.limit_blocks().max(pieces_blocks)
             && (is_below_operations || blocks < own_blocks)
     }
 
@@ -314,8 +317,8 @@ impl DiskTime {
 
     fn limit_blocks(&self) -> u64 {
         let done = self.done.per_period();
-        if self.done.period_began < self.reading_until {
-            (done * self.latency_ns / self.period_ns()).max(READ_LIMIT_BLOCKS_MIN)
+        if self.is_short {
+            (done * self.latency_ns / self.period_ns()).max(SHORT_LIMIT_BLOCKS_MIN)
         } else {
             (done / LIMITS_PER_PERIOD).max(LIMIT_BLOCKS_MIN)
         }
@@ -344,11 +347,19 @@ impl DiskTime {
             self.end_period_if_due(now);
             self.blocks[kind as usize] += work.blocks_max();
             self.background_operations[kind as usize] += 1;
-        } else if let Target::Data(file) = target
-            // A distant store has its own queue, and a lower limit would only slow its start.
-            && self.files[file.index()].latency_ns <= DISTANT_FACTOR * self.latency_ns
-        {
-            self.reading_until = now.after(READING_NS);
+        }
+        match (kind, target, work) {
+            (Some(_), Target::Data(file), _) => {
+                // A distant store has its own queue, and a lower limit would only slow it.
+                let latency_ns = self.files[file.index()].latency_ns;
+                self.is_short =
+                    now < self.short_until && latency_ns <= DISTANT_FACTOR * self.latency_ns;
+            }
+            (None, Target::Data(_), _) => self.short_until = now.after(SHORT_NS),
+            (_, Target::JournalWrite, Work::Transfer(blocks)) if blocks <= LARGE_BLOCKS.into() => {
+                self.short_until = now.after(SHORT_NS);
+            }
+            _ => {}
         }
         let (ahead, probe_blocks_max) = match target {
             Target::Data(file) => {

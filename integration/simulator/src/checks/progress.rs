@@ -197,8 +197,8 @@ pub(crate) fn check_commit_is_prompt(
     }
 }
 
-/// Whether the stores' backlog fills about half of the journal. With a smaller one, only a large
-/// write may wait, or one that is behind it.
+/// Whether the stores' backlog fills about half of the journal's bytes or records. With a smaller one,
+/// only a large write may wait, or one that is behind it.
 fn may_be_slowed(primary: &Node, write: &Request, requests: &BTreeMap<u64, Request>) -> bool {
     let is_large = |other: &Request| {
         (other.node, other.volume) == (write.node, write.volume)
@@ -206,7 +206,9 @@ fn may_be_slowed(primary: &Node, write: &Request, requests: &BTreeMap<u64, Reque
             && other.blocks().count() >= 16
     };
     let view = &primary.view;
-    view.applied < view.committed
-        && (view.journal_used_bytes >= view.journal_bytes / 16 * 7
+    let records = view.committed.0.saturating_sub(view.applied.0);
+    let taken_bytes = view.journal_used_bytes.max(records * BLOCK_BYTES_U64);
+    records > 0
+        && (taken_bytes >= view.journal_bytes / 16 * 7
             || view.journal_used_bytes >= 512 << 10 && requests.values().any(is_large))
 }

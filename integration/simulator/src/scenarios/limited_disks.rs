@@ -22,6 +22,9 @@ const REQUEST_BLOCKS: u64 = 32;
 
 const COMMIT_NS_MAX: u64 = 80 * MS;
 
+/// The bound beside small writes, unless the standby's disk is the slower one.
+const REWRITE_COMMIT_NS_MAX: u64 = 40 * MS;
+
 /// Two or three hosts in a cloud, with undo and the default memory.
 fn site<const HOSTS: usize>(mb_per_second: [u64; HOSTS]) -> Cluster {
     let undo = UndoConfig {
@@ -142,10 +145,10 @@ fn copy(c: &mut Cluster) -> u64 {
 }
 
 #[test]
-fn a_copy_gets_half_of_the_bandwidth_or_a_quarter_over_old_data() {
+fn a_copy_beside_commits_gets_nearly_half_of_the_bandwidth_or_a_fifth_over_old_data() {
     let mut c = site([125; 2]);
-    assert!(copy(&mut c) >= 55);
-    assert!(copy(&mut c) >= 28);
+    assert!(copy(&mut c) >= 52);
+    assert!(copy(&mut c) >= 24);
 }
 
 #[test]
@@ -231,17 +234,20 @@ fn rewrite(c: &mut Cluster, commit_ns_max: u64) -> [u64; 2] {
 
 #[test]
 fn a_commit_passes_the_pages_of_a_rewrite_that_fills_the_journal() {
-    let found @ [rate, median_ms] = rewrite(&mut used_site([3000; 2]), COMMIT_NS_MAX);
-    assert!(rate >= 1400 && median_ms <= 6, "{found:?}");
+    let found @ [rate, median_ms] = rewrite(&mut used_site([3000; 2]), REWRITE_COMMIT_NS_MAX);
+    assert!(rate >= 1100 && median_ms <= 4, "{found:?}");
 }
 
 #[test]
 fn the_slowest_disk_sets_the_rate_of_a_rewrite_and_its_node_stays() {
     // A commit cannot pass the pages that wait for a slower standby.
-    let cases = [([10_000, 3000], 200 * MS), ([3000, 10_000], COMMIT_NS_MAX)];
+    let cases = [
+        ([10_000, 3000], 200 * MS),
+        ([3000, 10_000], REWRITE_COMMIT_NS_MAX),
+    ];
     for (operations, commit_ns_max) in in_shard(cases.into_iter()) {
         let [rate, _] = rewrite(&mut used_site(operations), commit_ns_max);
-        assert!(rate >= 1400, "{operations:?}: {rate}");
+        assert!(rate >= 1100, "{operations:?}: {rate}");
     }
 }
 
@@ -249,9 +255,9 @@ fn the_slowest_disk_sets_the_rate_of_a_rewrite_and_its_node_stays() {
 #[test]
 fn one_slow_disk_of_three_does_not_set_the_rate_of_a_rewrite() {
     let mut c = used_site([3000, 3000, 500]);
-    let found @ [rate, median_ms] = rewrite(&mut c, COMMIT_NS_MAX);
+    let found @ [rate, median_ms] = rewrite(&mut c, REWRITE_COMMIT_NS_MAX);
     // The slow disk alone would allow 250 pages a second.
-    assert!(rate >= 1300 && median_ms <= 6, "{found:?}");
+    assert!(rate >= 1100 && median_ms <= 4, "{found:?}");
     let end = c.nodes[A].view.committed;
     assert!(c.run_until(100 * SECOND, |c| c.nodes[C].view.applied >= end));
 }
@@ -261,7 +267,7 @@ fn one_slow_disk_of_three_does_not_set_the_rate_of_a_rewrite() {
 fn a_commit_passes_a_flood_of_small_trims() {
     let (mut c, mut backlog_max) = (used_site([3000; 2]), 0);
     let records = JOURNAL_MIB * MIB_BLOCKS;
-    let [_, median_ms] = scatter(&mut c, 2 * records, COMMIT_NS_MAX, |c, block| {
+    let [_, median_ms] = scatter(&mut c, 2 * records, REWRITE_COMMIT_NS_MAX, |c, block| {
         let view = &c.nodes[A].view;
         backlog_max = backlog_max.max(view.admitted.0 - view.applied.0);
         c.zero(A, RECORDINGS, block, 1)
@@ -293,7 +299,7 @@ fn distant_stores_are_judged_by_their_own_speed() {
     let verified = COPY_MIB * SECOND / (c.now - began);
     let rates = [fresh, over_old_data, verified];
     assert!(
-        fresh >= 95 && over_old_data >= 20 && verified >= 32,
+        fresh >= 85 && over_old_data >= 20 && verified >= 32,
         "{rates:?} MiB/s"
     );
 }

@@ -34,6 +34,10 @@ const CHUNKS_MAX: u32 = 4;
 /// The fewest blocks that a piece may read, however small the memory is.
 const PIECE_BLOCKS_MIN: u32 = 8;
 
+/// The blocks that a piece reads, however short the disk's queue is (256 KiB). Smaller pieces would
+/// make more chunks, whose indexes take room, and which a reader of a point must load.
+const STEP_BLOCKS_MIN: u64 = 64;
+
 /// The most blocks that one turn lists. A trim can have billions, and would stall the thread.
 const LISTED_MAX: u64 = 1 << 18;
 
@@ -151,9 +155,10 @@ impl<B: Buffer> Saver<B> {
             .total_blocks(Purpose::Apply)
             .saturating_sub(BATCH_BLOCKS_MAX);
         let volume = self.change.as_ref().map_or(VolumeId(0), |c| c.volume);
+        let step_blocks = cx.env.disk_time().step_blocks(DataFile::Store(volume));
         let slots_max = u64::from((spare / (CHUNKS_MAX + 2)).max(PIECE_BLOCKS_MIN))
             .min(cx.rings.ring(RingId::Recent).blocks() / 4)
-            .min(cx.env.disk_time().step_blocks(DataFile::Store(volume)));
+            .min(step_blocks.max(STEP_BLOCKS_MIN));
         let mut listed = 0;
         while let Some(mut change) = self.change.clone() {
             if listed >= LISTED_MAX {

@@ -12,8 +12,8 @@ struct Model {
     latency_ns: u64,
     /// The size of each write, if that is not a whole piece.
     page_blocks: Option<u64>,
-    /// Whether a client reads after each write. The model gives those reads no time.
-    has_reader: bool,
+    /// What a client sends after each write. The model gives it no time.
+    client: Option<Target>,
 }
 
 impl Model {
@@ -30,7 +30,7 @@ impl Model {
             now,
             latency_ns,
             page_blocks: None,
-            has_reader: false,
+            client: None,
         }
     }
 
@@ -59,9 +59,9 @@ impl Model {
             };
             self.now = at;
             self.time.end(started, at);
-            if self.has_reader {
-                let read = (self.time).start(None, Target::Data(STORE), Work::Transfer(0), at);
-                self.time.end(read, at);
+            if let Some(target) = self.client {
+                let request = self.time.start(None, target, Work::Transfer(0), at);
+                self.time.end(request, at);
             }
         }
     }
@@ -78,18 +78,20 @@ fn the_queue_stays_short_and_the_disk_busy_while_its_speed_changes() {
 }
 
 #[test]
-fn the_queue_is_shorter_only_while_clients_read() {
-    let mut model = Model::new(MS, MS);
-    // This read shows that the store is as near as the journal.
-    let read = (model.time).start(None, Target::Data(STORE), Work::Transfer(1), model.now);
-    model.now = model.now.after(MS);
-    model.time.end(read, model.now);
-    model.has_reader = true;
-    let found @ (busy_percent, longest_ms) = model.write_back(125);
-    assert!(busy_percent >= 75 && longest_ms <= 1, "{found:?}");
-    model.has_reader = false;
-    let found @ (busy_percent, longest_ms) = model.write_back(125);
-    assert!(busy_percent >= 95 && longest_ms >= 3, "{found:?}");
+fn the_queue_is_shorter_only_while_clients_read_or_commit() {
+    for client in [Target::Data(STORE), Target::JournalWrite] {
+        let mut model = Model::new(MS, MS);
+        // This read shows that the store is as near as the journal.
+        let read = (model.time).start(None, Target::Data(STORE), Work::Transfer(1), model.now);
+        model.now = model.now.after(MS);
+        model.time.end(read, model.now);
+        model.client = Some(client);
+        let found @ (busy_percent, longest_ms) = model.write_back(125);
+        assert!(busy_percent >= 75 && longest_ms <= 1, "{found:?}");
+        model.client = None;
+        let found @ (busy_percent, longest_ms) = model.write_back(125);
+        assert!(busy_percent >= 95 && longest_ms >= 3, "{found:?}");
+    }
 }
 
 #[test]
