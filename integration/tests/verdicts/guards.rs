@@ -150,7 +150,8 @@ fn expect_refusal(site: &Site, verdict: &Verdict, command: &str, words: &str) ->
     let host = verdict.seen_on;
     let done = site.type_in(host, command);
     // A node that was only catching up may have done so meanwhile.
-    let may_pass = verdict.causes.iter().any(|cause| cause.code == "outdated");
+    let mut causes = verdict.causes.iter();
+    let may_pass = causes.any(|cause| cause.code == "outdated" || cause.code == "inconsistent");
     if may_pass || done.code != 0 && done.message().contains(words) {
         return Ok(());
     }

@@ -14,7 +14,9 @@ use super::redundancy::{Redundancy, Standing};
 use super::{Urgency, outage, pacemaker, plan};
 use crate::admin::admitted::has_second_copy;
 use crate::admin::primary::primary_among;
-use crate::admin::{Advice, Code, Health, Membership, PeerStatus, Role, Severity, Status, repairs};
+use crate::admin::{
+    Advice, Code, DiskState, Health, Membership, PeerStatus, Role, Severity, Status, repairs,
+};
 use crate::config::{Node, NodeRole};
 use crate::manager::admin::inventory::awaits_protect;
 use crate::manager::verdict::interruption;
@@ -282,7 +284,7 @@ fn of_state(
             cause(Code::Outdated, Urgency::Passing).with(primary.map(|_| repairs::wait(name)))
         }
         Ailment::Behind if followed(report).is_some() => {
-            cause(Code::Outdated, Urgency::Passing).with([repairs::wait(name)])
+            cause(old_copy(Some(report)), Urgency::Passing).with([repairs::wait(name)])
         }
         // Only the reason has the outcome of the fence handler.
         Ailment::NoMajority if config.fence_peer.is_some() => {
@@ -291,6 +293,16 @@ fn of_state(
         Ailment::Other => in_own_words(node, &report.state_reason()),
         _ => return None,
     })
+}
+
+/// The code for a node that is catching up. During a first sync, its copy is not even consistent.
+fn old_copy(report: Option<&Status>) -> Code {
+    let mut volumes = report.iter().flat_map(|report| &report.volumes);
+    if volumes.any(|volume| volume.disk_state == DiskState::Inconsistent) {
+        Code::Inconsistent
+    } else {
+        Code::Outdated
+    }
 }
 
 /// The steps that give a witness a new, empty state and admit it.
@@ -480,10 +492,8 @@ fn seen_by_primary(
                 false => repairs::ask_all(config, primary),
             };
             let text = format!("{} is {fault}", node.name);
-            causes.push(
-                Problem::cause(Code::Outdated, Some(node.name), Urgency::Passing, text)
-                    .with([step]),
-            );
+            let code = old_copy(cluster.report(node.name));
+            causes.push(Problem::cause(code, Some(node.name), Urgency::Passing, text).with([step]));
         }
     }
     for node in &report.unlisted_nodes {

@@ -202,7 +202,7 @@ fn outside_failover(cluster: &ClusterView<'_>) -> &'static str {
 pub(super) fn with_causes(summary: &Summary, causes: &[Problem]) -> String {
     let mut text = summary.line();
     for cause in causes {
-        if cause.is(Code::NodeDown) || cause.is(Code::Outdated) {
+        if cause.is(Code::NodeDown) || cause.is(Code::Outdated) || cause.is(Code::Inconsistent) {
             continue;
         }
         if summary.clauses.iter().all(|(_, told)| *told != cause.text) {

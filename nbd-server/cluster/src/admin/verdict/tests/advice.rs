@@ -228,6 +228,15 @@ fn each_ailment_of_a_node_is_one_cause_even_beside_the_finding_for_it() {
 }
 
 #[test]
+fn a_node_in_its_first_sync_is_not_called_a_consistent_copy() {
+    let mut scene = Scene::new("abc");
+    scene.resync("c", Membership::Joining);
+    assert_eq!(scene.codes(), ["outdated"]);
+    scene.report("c").volumes[0].disk_state = DiskState::Inconsistent;
+    assert_eq!(scene.codes(), ["inconsistent"]);
+}
+
+#[test]
 fn the_usable_node_with_the_newest_log_is_promoted() {
     type Change = fn(&mut Scene);
     let cases: [(Change, &str); 7] = [

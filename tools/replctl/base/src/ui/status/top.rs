@@ -62,7 +62,7 @@ fn conclusion(top: &Top) -> String {
     };
     match wait.latency_ms {
         Some(ms) if ms < SLOW_MS && wait.part != Part::Stores => {
-            format!("the slowest part of a write is {part} ({})", latency(ms))
+            format!("a commit takes {}; its slowest part is {part}", latency(ms))
         }
         Some(ms) => format!("writes wait for {part} ({})", latency(ms)),
         None => format!("writes wait for {part}"),
