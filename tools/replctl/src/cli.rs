@@ -103,7 +103,11 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
             return failure.exit_code().into();
         }
         Err(help) => {
-            let code = repl_base::ui::help::show(&help).map(|()| ExitCode::Done);
+            let shown = match &args[1..] {
+                [flag] if flag == "-h" => print(&help::main_path(&command())).map(drop),
+                _ => repl_base::ui::help::show(&help),
+            };
+            let code = shown.map(|()| ExitCode::Done);
             return code.unwrap_or_else(|failure| failure.exit_code()).into();
         }
     };

@@ -106,10 +106,14 @@ fn without_a_verb_the_main_ones_are_listed() {
     assert!(error.contains("no verb is given") && error.lines().count() == 1);
     let verbs = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("  ")));
     assert!(
-        verbs.len() == 12 && text.contains("replctl --help"),
+        verbs.len() == 16 && text.contains("replctl help lists all"),
         "{text}"
     );
     assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+    let short = replctl(&["-h"]);
+    assert_eq!(short.status.code(), Some(0));
+    assert_eq!(short.stdout, text.as_bytes());
+    assert_eq!(replctl(&["help"]).stdout, replctl(&["--help"]).stdout);
     for verb in verbs.iter().filter_map(|line| line.split(' ').next()) {
         assert_eq!(replctl(&["help", verb]).status.code(), Some(0), "{verb}");
     }

@@ -37,18 +37,18 @@ const GROUPS: &[(&str, &str)] = &[
     ("Diagnosis", "top events incident verify dump"),
 ];
 
-/// The verbs in the life of a protected service, in their order.
-const MAIN_PATH: &str =
-    "init protect status check move maintenance restart adjust points rewind backup restore";
+/// The verbs that an admin needs, in the order of a cluster's life.
+const MAIN_PATH: &str = "init protect pacemaker drill status check events move maintenance restart \
+                         adjust resize points rewind backup restore";
 
-/// Returns the overview that `replctl` prints without arguments.
+/// Returns the short help, which `replctl` prints for `-h` and without arguments.
 pub(super) fn main_path(command: &Command) -> String {
     let mut text = "The main verbs:\n".to_owned();
     for verb in MAIN_PATH.split(' ') {
         let about = command.find_subcommand(verb).and_then(Command::get_about);
         let _ = writeln!(text, "  {verb:<13}{}", about.expect("a test prints it"));
     }
-    text + "\nreplctl --help lists all verbs, and replctl help VERB has options and examples.\n\n"
+    text + "\nreplctl help lists all verbs, and replctl help VERB has options and examples.\n\n"
 }
 
 const EXAMPLES: &[(&str, &str)] = &[
