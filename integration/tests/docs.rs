@@ -143,35 +143,15 @@ fn the_pages_have_the_words_that_slow_scripts_read() {
     assert!(has("README.md", "nine commands"));
 }
 
-/// Returns the lines of the code blocks in `language`, without their comments.
-fn code_lines<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
-    let blocks = text.split("```").skip(1).step_by(2);
-    blocks
-        .filter(|block| block.split_whitespace().next() == Some(language))
-        .flat_map(|block| block.lines().skip(1))
-        .map(|line| line.split_once(" # ").map_or(line, |(code, _)| code).trim())
-        .collect()
-}
-
-/// `cluster.sh` and `manual.sh` run the guides' blocks, and with them the README's excerpts.
+/// `manual.sh` compares the guide's screen with the real one.
 #[test]
-fn the_readmes_excerpts_are_lines_of_the_guides() {
+fn the_readmes_screen_is_that_of_the_guide() {
     let read = |page| fs::read_to_string(root().join(page)).expect("a page");
     let readme = read("README.md");
-    for (heading, language, page) in [
-        ("Under Pacemaker", "sh", "docs/guides/pacemaker.md"),
-        ("Under Pacemaker", "crm", "docs/guides/pacemaker.md"),
-        ("A protected phone system", "sh", "docs/guides/asterisk.md"),
-    ] {
-        let section = readme.split("\n## ").find(|text| text.starts_with(heading));
-        let excerpt = code_lines(section.expect(heading), language);
-        assert!(!excerpt.is_empty(), "{heading} has no {language} block");
-        let guide = read(page);
-        let mut rest = code_lines(&guide, language).into_iter();
-        for line in excerpt {
-            assert!(rest.any(|other| other == line), "{page} lacks: {line}");
-        }
-    }
+    let (_, rest) = readme.split_once("```text\n").expect("a screen");
+    let (screen, _) = rest.split_once("```").expect("its end");
+    let block = format!("```console service\n{screen}```");
+    assert!(read("docs/guides/status.md").contains(&block), "{screen}");
 }
 
 /// After `protect`, an admin works on one host. Only packages are installed on each.
@@ -183,7 +163,8 @@ fn the_manuals_path_repeats_only_packages_on_every_host() {
     let pages = BTreeSet::from_iter(
         table
             .split(['(', ')', '#'])
-            .filter(|word| word.ends_with(".md")),
+            .filter(|word| word.ends_with(".md"))
+            .chain(["docs/guides/asterisk.md"]),
     );
     assert!(pages.len() >= 9, "{pages:?}");
     let phrases = [

@@ -2,7 +2,7 @@
 Name: replicator
 Version: %{version}
 Release: 1
-Summary: Replicated disk in userspace, for clusters of three hosts
+Summary: Replicated disk in userspace, for clusters of two or three hosts
 License: MIT OR Apache-2.0
 Requires(post): /usr/sbin/groupadd
 Recommends: nbd

@@ -1,10 +1,10 @@
 #!/bin/bash
-# Runs the three set-ups of docs/guides/install.md exactly as printed, on hosts with systemd in a
+# Runs the three set-ups of clients.md and install.md exactly as printed, on hosts with systemd in a
 # User-mode Linux guest. Each begins with unused hosts, so the guest boots once for each.
 #
 #   install.sh [--list | NAME...]   all set-ups, or only the named ones
 #
-#   three-hosts    "A disk" of the README on two hosts. Then the serving host is killed, and another
+#   three-hosts    the plain disk, with nbd-client on two hosts. Then the serving host is killed, and another
 #                  host must have the written data
 #   two-hosts      the Primary's host shuts down while the other host is away, and must wait for it
 #   step-by-step   also moving the service and copying a disk in, from clients.md, and repld's unit
@@ -14,13 +14,13 @@
 three_hosts() {
     local commands
     share_package
-    blocks three "Three hosts, with the package" install
-    blocks readme "A disk" ../../README
-    grep -qxFf "$share/block-readme-1" "$share/block-three-1" || die "the README has another init command than the guide"
+    blocks three "Set up the disk" clients
+    blocks guide "Attach with plain nbd-client" clients
+    blocks two "Two hosts and a witness" install
     sed -i 's/--undo 1GiB/--undo 64MiB/' "$share/block-three-1"
-    # Block 1 is typed on each host, and block 2 on one. Each program in a pipeline or list counts.
+    # Block 1 is typed on each host, like the first line of block 2. Each program in a list counts.
     programs_in() { sed -E '/^#/d; s/&&|\|\||[;|]/\n/g' "$share/block-three-$1" | grep -c '[^ ]'; }
-    commands=$((${#names[@]} * $(programs_in 1) + $(programs_in 2)))
+    commands=$((${#names[@]} * ($(programs_in 1) + 1) + $(programs_in 2) - 1))
     [ "$commands" -le 12 ] || die "it takes $commands commands"
     boot_hosts three-hosts
     until_halted 600

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Tests the README's disk with the mount helper, on three hosts with systemd. pbx-a has a kernel of its
+# Tests the disk of clients.md with the mount helper, on three hosts with systemd. pbx-a has a kernel of its
 # own with nbd.ko, and the others use nbdfuse. The situations are in the folder beside this file.
 # shellcheck disable=SC2154,SC2034,SC2016
 . "$(dirname "$0")/../lib.sh"
@@ -11,11 +11,13 @@ root=$here/../..
 debian_name=database debian_suites=("${debian_suites[0]}")
 debian_packages=(systemd systemd-sysv dbus udev iproute2 procps kmod e2fsprogs rsync xfsprogs libnbd-bin fuse3 nbd-client postgresql)
 
-# readme N [LINES]: prints that block of the README's section "A disk"
-readme() {
-    awk -v n="$1" '/^## / { on = $0 == "## A disk" } on && /^```/ { fences++; next } on && fences == 2 * n - 1' "$root/README.md" |
-        sed -n "${2:-1,\$}{s/32GiB/512MiB/; s/1GiB/64MiB/; p}"
+# guide_lines HEADING N [LINES]: prints that block of a section of clients.md
+guide_lines() {
+    awk -v heading="## $1" -v n="$2" '/^## / { on = $0 == heading } on && /^```/ { fences++; next } on && fences == 2 * n - 1' "$root/docs/guides/clients.md" |
+        sed -n "${3:-1,\$}{s/32GiB/512MiB/; s/1GiB/64MiB/; p}"
 }
+set_up_lines() { guide_lines "Set up the disk" "$@"; }
+nbd_client_lines() { guide_lines "Attach with plain nbd-client" 1 "$@"; }
 is_ok() { status_has pbx-b --all "^pbx is ok"; }
 has_all_hosts() { [ "$(on pbx-b "replctl status --json" | grep -c '"connection": *"Connected"')" = 2 ]; }
 # is_released HOST: whether it has no device, and is no Primary
@@ -47,12 +49,12 @@ set_up() {
         put "$n" /usr/lib/systemd/system "$root"/tools/packaging/systemd/*
         run "$n" "chmod 644 /usr/lib/systemd/system/repl*; ln -s replctl /usr/sbin/mount.replicator; ln -s replctl /usr/sbin/umount.replicator"
     done
-    run pbx-a "$(readme 1)"
+    run pbx-a "$(set_up_lines 1 2)"
     for n in pbx-b pbx-c; do run "$n" "$(init_for_others < "$T/commands.log")"; done
-    for n in "${names[@]}"; do run "$n" "$(readme 2 1)"; done
+    for n in "${names[@]}"; do run "$n" "$(set_up_lines 2 1)"; done
     refused pbx-a "data is blank: to make a file system" "mount /srv/pbx"
     is_released pbx-a || die "the refused mount has left something behind"
-    run pbx-a "$(readme 2 2)"
+    run pbx-a "$(set_up_lines 2 2)"
 }
 # Between two situations, pbx-a has the mount.
 settle() {

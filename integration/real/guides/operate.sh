@@ -1,6 +1,6 @@
 #!/bin/bash
-# Runs the console blocks of from-drbd.md, status.md, clients.md and operate.md in docs/guides, and
-# the README's. REFRESH=1 writes the real screens to the pages.
+# Runs the console blocks of from-drbd.md, status.md, clients.md and operate.md in docs/guides.
+# REFRESH=1 writes the real screens to the pages.
 . "$(dirname "$0")/../console.sh"
 need e2fsck resize2fs
 
@@ -72,8 +72,7 @@ edit_configs "\$a[failover]\ncommand = \"$T/bin/service\""
 for n in "${names[@]}"; do run "$n" "replctl adjust && systemctl start replicator-failover@pbx"; done
 for n in "${names[@]}"; do wait_for 30 "auto-failover reports on $n" service_report "$n" report; done
 wait_for 30 "the service runs on pbx-a" service_report pbx-a 'report["phase"] == "running"'
-follow ../../README "A protected phone system"
 follow operate "Move the service"
 follow operate "Update without stopping the service"
 
-for page in from-drbd status clients operate ../../README; do all_followed $page; done
+for page in from-drbd status clients operate; do all_followed $page; done

@@ -78,14 +78,13 @@ run pbx-a "modprobe nbd && udevadm settle && nbdkit -U /run/other.sock memory 16
 for client in "$share"/clients/*; do
     use_client "${client##*/}"
     rm -f /etc/nbdtab
-    page pbx-a readme-3 1 5
+    page pbx-a guide-1 1 5
     stays_quiet
     survives "systemctl kill -s KILL repld@pbx"
     mends "nbd-client -d /dev/nbd0" "nbd-client nbd0"
-    page pbx-a readme-3 6
+    page pbx-a guide-1 6
 
     must replctl promote
-    block guide-1 > /etc/nbdtab
     page pbx-a guide-2
     survives "replctl demote --force && replctl promote"
     mends "nbd-client -d /dev/nbd0" "systemctl start nbd@nbd0"
@@ -97,7 +96,7 @@ for client in "$share"/clients/*; do
     mends "systemctl kill -s KILL repld@pbx" -nonetlink
     run pbx-a "umount /srv/pbx && nbd-client -nonetlink -d /dev/nbd0"
     within 10 test ! -e /sys/block/nbd0/pid
-    say "the ${client##*/} nbd-client: the README, nbd@.service and -nonetlink"
+    say "the ${client##*/} nbd-client: the guide, nbd@.service and -nonetlink"
 done
 use_client installed
 

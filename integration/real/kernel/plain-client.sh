@@ -1,5 +1,5 @@
 #!/bin/bash
-# Tests devices of plain nbd-client: the lines of the README and of clients.md, that status names a
+# Tests devices of plain nbd-client: the lines of clients.md, that status names a
 # dead device of its own node and no other, and that its commands restore the mount. Runs under
 # systemd in a User-mode Linux guest, with the installed nbd-client and that of Debian unstable.
 #
@@ -13,7 +13,6 @@ need_guest
 scratch
 
 share_hosts "$here/kernel/plain-client-guest.sh"
-blocks readme "A disk" ../../README
 blocks guide "Attach with plain nbd-client" clients
 
 # The newer client runs on its own C library and libnl, and on this machine's GnuTLS.

@@ -91,7 +91,7 @@ pub(super) fn config() -> String {
         "# The config file\n\n\
          <!-- Generated from nbd-server/cluster/src/config/keys.rs by: cargo pages -- --reference -->\n\n\
          This page is also installed as `man 5 pbx.toml`.\n\n{}\n\n\
-         [The disk alone](../guides/install.md#three-hosts-step-by-step) has an example.\n",
+         [The set-up without the package](../guides/install.md#three-hosts-step-by-step) has an example.\n",
         CONFIG_INTRO.join("\n\n")
     );
     for section in keys::SECTIONS {

@@ -14,20 +14,20 @@ for n in pbx-a pbx-b pbx-c; do
 done
 allow_slow_disks pbx-a pbx-b pbx-c
 
-page pbx-a readme-3 1 2
+page pbx-a guide-1 1 2
 # The hosts share the guest's udev, for which they cannot wait.
 udevadm settle
-page pbx-a readme-3 3 5
+page pbx-a guide-1 3 5
 run pbx-a "echo greeting > /srv/pbx/prompt"
-page pbx-a readme-3 6 '$'
-page pbx-c readme-3 1 3
-page pbx-c readme-3 5
+page pbx-a guide-1 6 '$'
+page pbx-c guide-1 1 3
+page pbx-c guide-1 5
 run pbx-c "grep -qx greeting /srv/pbx/prompt"
-page pbx-c readme-3 6 '$'
-say "the README's disk has moved from pbx-a to pbx-c"
+page pbx-c guide-1 6 '$'
+say "the disk has moved from pbx-a to pbx-c"
 
 # Serve on pbx-b, which is killed later.
-page pbx-b three-2
+page pbx-b two-3 2
 run pbx-b "dd if=/dev/urandom of=/srv/pbx/recording bs=1M count=16 conv=fsync status=none"
 sum=$(run pbx-b "sha256sum < /srv/pbx/recording")
 say "mounted on pbx-b: $(run pbx-b "df -h --output=size /srv/pbx | tail -n 1") for files"

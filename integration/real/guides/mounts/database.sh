@@ -9,14 +9,14 @@ for n in pbx-a pbx-b; do run $n "sed -i 's,/srv/pbx,/var/lib/postgresql,' /etc/f
 rows=0 host=pbx-a
 # uses_nbd_client HOST
 uses_nbd_client() { [ "${client:-}" = nbd-client ] && [ "$1" = pbx-a ]; }
-! uses_nbd_client pbx-a || run pbx-a "sed -i /replicator/d /etc/fstab && systemctl daemon-reload && $(readme 3 2)"
+! uses_nbd_client pbx-a || run pbx-a "sed -i /replicator/d /etc/fstab && systemctl daemon-reload && $(nbd_client_lines 2)"
 
 # serve_on HOST: with the helper, the unit pulls the mount in
 serve_on() {
     host=$1
     if uses_nbd_client "$host"; then
-        wait_for 30 "pbx-a is promoted" on pbx-a "$(readme 3 1)"
-        run pbx-a "set -e; $(readme 3 3); $(readme 3 5 | sed 's,/srv/pbx,/var/lib/postgresql,')"
+        wait_for 30 "pbx-a is promoted" on pbx-a "$(nbd_client_lines 1)"
+        run pbx-a "set -e; $(nbd_client_lines 3); $(nbd_client_lines 5 | sed 's,/srv/pbx,/var/lib/postgresql,')"
     fi
     wait_for 30 "PostgreSQL starts on $host" on "$host" "systemctl start $unit"
     wait_for 30 "PostgreSQL answers" sql "$host" "select 1"

@@ -18,7 +18,7 @@ run pbx-a "systemctl stop stranger"
 
 for client in helper nbd-client; do
     if [ $client = nbd-client ]; then
-        run pbx-a "set -e; systemctl stop records; umount /srv/pbx; $(readme 3 1,3); $(readme 3 5); systemctl start records"
+        run pbx-a "set -e; systemctl stop records; umount /srv/pbx; $(nbd_client_lines 1,3); $(nbd_client_lines 5); systemctl start records"
         has_run pbx-a
     fi
     run pbx-a "$protect"

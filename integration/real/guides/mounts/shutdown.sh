@@ -12,8 +12,8 @@ unit() { run pbx-a "printf '[Unit]\n$2\n[Service]\nKillMode=mixed\nExecStart=/bi
 unit slow After=network.target
 unit late Before=network.target
 for client in helper nbd-client; do
-    [ $client = helper ] || run pbx-a "umount /srv/pbx && set -e; $(readme 3 1,2)"
-    [ $client = helper ] || run pbx-a "systemctl start nbd@nbd0 && $(readme 3 5)"
+    [ $client = helper ] || run pbx-a "umount /srv/pbx && set -e; $(nbd_client_lines 1,2)"
+    [ $client = helper ] || run pbx-a "systemctl start nbd@nbd0 && $(nbd_client_lines 5)"
     run pbx-a "rm -f /srv/pbx/{slow,late}; systemctl start slow late && until [ -s /srv/pbx/slow ] && [ -s /srv/pbx/late ]; do sleep 0.1; done"
     reboot_guest
     wait_for 20 "pbx-a mounts after its boot" on pbx-a "mount /srv/pbx"

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154,SC2034
-# The README's disk in a guest with udev and the kernel's NBD client, with its store on a block
+# The plain disk in a guest with udev and the kernel's NBD client, with its store on a block
 # device. One node is enough, because the others would change nothing on this host.
 . "$here/machines.sh"
 . "$here/asterisk/installed.sh"
@@ -27,8 +27,8 @@ names=(pbx-a)
 } > "$T/pbx.toml"
 put pbx-a /etc/replicator -m600 "$T/pbx.toml"
 run pbx-a "blkdiscard -f $store && replctl create && systemctl enable --now repld@pbx replicator-{backup,verify}@pbx.timer"
-readme_commands() { page=$here/../../README.md block sh; }
-lines=$(readme_commands | sed -n '/^replctl promote$/,/^mount /p') || exit
+guide_commands() { page=$here/../../docs/guides/clients.md block sh; }
+lines=$(guide_commands | sed -n '/^replctl promote$/,/^mount /p') || exit
 run pbx-a "set -e; ${lines/mkfs.ext4/$mkfs}"
 # Only replctl attach changes the settings of a device.
 run pbx-a "umount /srv/pbx && replctl detach /dev/nbd0 && replctl attach data /dev/nbd1 && mount /dev/nbd1 /srv/pbx"
