@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154,SC2034
-# Each kind of call in the table of docs/reference/calls.md, through a power cut.
+# Each kind of call, through a power cut. docs/reference/calls.md lists the unrecovered kinds.
 on "$active" "cat /etc/freeswitch/tls/agent.pem" > "$T/phone.pem"
 register tcp 1010 1011
 register "tls $T/phone.pem" 1012 1013

@@ -2,6 +2,10 @@
 //!
 //! Only a question without an answer, or a frozen process, is a fault. A database that cannot be
 //! asked has none. A fault changes the verdict, and restarts nothing.
+//!
+//! The question does not show a locked table, and a database in a container is skipped. Only a
+//! stopped or frozen process shows if a socket unit starts the database, or if MariaDB or MySQL has
+//! no Unix socket or refuses `root` without a password.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};

@@ -1,4 +1,8 @@
-//! The service's files outside its volumes. `docs/reference/files.md` has the rules.
+//! The service's files outside its volumes. `docs/reference/files.md` has the limits for admins.
+//!
+//! A *carried* file is copied to the volume, and the next host installs it before a start. A
+//! *compared* file is never copied, but a difference between the hosts is reported. A *local* file
+//! is neither copied nor compared. No difference prevents a failover.
 //!
 //! | job | modules |
 //! |---|---|

@@ -1,5 +1,9 @@
 //! The service's *offer*: the ports, certificates, trunks and modules that phones and carriers get.
-//! `docs/reference/offer.md` has the rules.
+//! `docs/reference/offer.md` has the symptoms and the limits for admins.
+//!
+//! An item that has worked on the previous host, and does not work on this one, is *lost*. The host
+//! then becomes the last choice, until a run there has the item or the operator accepts the loss.
+//! An item that has never worked, or that was deleted from the settings, is no loss.
 //!
 //! The active host passes each [`Look`] to [`compare`], which keeps the [`Record`] current.
 //! [`findings`] has the texts. Nothing here has I/O or a clock; `declared/offer.rs` observes.

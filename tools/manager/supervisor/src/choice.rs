@@ -77,6 +77,8 @@ impl<'a> Choice<'a> {
     }
 
     /// Returns the sort key of a host among those with the same data. The smallest goes first.
+    /// The criteria, in order: it reaches the gateway, the service has not failed there, its setup
+    /// permits a start, it is not the last choice, its files did not differ, `prefer`, its name.
     fn rank(&self, host: Host<'a>) -> (bool, bool, bool, Standing, u8, bool, &'a str) {
         let is_other = self.settings.prefer.as_deref() != Some(host.name);
         let is_cut_off = host.gateway.is_cut_off();

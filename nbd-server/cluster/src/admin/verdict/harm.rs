@@ -1,4 +1,4 @@
-//! The one table of the findings that each verb accepts. `docs/reference/service.md` has it in words.
+//! The one table of the findings that each verb accepts.
 
 use crate::admin::Problem;
 use crate::admin::{Code, Severity};

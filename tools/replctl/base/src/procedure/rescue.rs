@@ -3,6 +3,8 @@
 //! The durable record is an enabled unit, which exists only while the command runs. The unit waits
 //! for the command's [`Lock`](super::Lock). If its own file still exists then, it runs the way back.
 //! It needs only a shell, so it also works on a host with an older version.
+//!
+//! systemd repeats a failed rescue after 10 s, and starts it at most 60 times a day.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};

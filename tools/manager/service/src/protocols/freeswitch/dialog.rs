@@ -3,6 +3,11 @@
 //! The server overwrites the dialog's variables from each ACK that it receives, and from each
 //! response to its own INVITEs. Those two kinds of message list the parties and the proxies in
 //! opposite orders, and the row does not say which came last.
+//!
+//! A route through two or more proxies is lost after a re-INVITE in two cases: the phone's response
+//! lacks the request's `Record-Route` headers, or only the nearest proxy has added one. Such a call
+//! is not recovered. If the audio bypasses the server, any `Record-Route` in a re-INVITE can
+//! misdirect the server's ACK, even without a failover.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -2,7 +2,7 @@
 //!
 //! The repairs follow `sofia_recover_callback`, `sofia_glue_do_invite`,
 //! `switch_core_media_recover_session` and `switch_core_standard_on_reset`, which act alike in
-//! 1.10.12 and 1.11.2. A row of another form stays as it is.
+//! 1.10.12 and 1.11.2. A row of another form, such as that of 1.10.7, stays as it is.
 
 use std::collections::BTreeMap;
 
