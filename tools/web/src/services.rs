@@ -19,9 +19,11 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of a start or stop command. systemd gives a unit 90 s.
 const ACT_TIMEOUT: Duration = Duration::from_secs(100);
 
+/// The most phones that the page lists for one host.
 const ROWS_MAX: usize = 1000;
 /// Keeps a table small enough to send to other nodes every second.
 const TABLE_BYTES_MAX: usize = 256 << 10;
+/// The most columns that the page shows of the `phones` command's output.
 const COLUMNS_MAX: usize = 12;
 const CELL_CHARS_MAX: usize = 200;
 

@@ -12,6 +12,7 @@ use super::client::Address;
 
 /// The number of failures that cause no delay.
 const FREE_FAILURES: u32 = 3;
+/// The longest delay after a wrong guess.
 const DELAY_MAX: Duration = Duration::from_secs(60);
 /// A source is forgotten this long after its last failure.
 const MEMORY: Duration = Duration::from_secs(600);

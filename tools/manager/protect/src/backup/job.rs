@@ -152,6 +152,7 @@ impl Job<'_> {
 
 /// Returns the name of the variable with a volume's URI. A shell allows neither `-` nor `.` in it.
 /// Volumes whose names would then be equal get no variable, so that no script copies the wrong one.
+/// A script reaches those at `RUN_DIR/backup-point/VOLUME.sock`.
 fn uri_variable(volume: &str, all: &[&str]) -> Option<String> {
     let variable = |volume: &str| format!("REPLICATOR_URI_{}", volume.replace(['-', '.'], "_"));
     let name = variable(volume);
