@@ -15,7 +15,8 @@ pub(crate) const HEADER_BLOCKS: u64 = 4;
 /// The entries in one block of a table. An entry fills a sector, so no torn write can split it.
 pub(crate) const POINTS_PER_BLOCK: u64 = 8;
 
-/// The bounds of a table's size in blocks. The largest table has 32,768 entries.
+/// The bounds of a table's size in blocks. The largest table has 32,768 entries. Between the
+/// bounds, each ring holds about 32 points for each MiB of the file, however small the changes are.
 const TABLE_BLOCKS_MIN: u64 = 8;
 const TABLE_BLOCKS_MAX: u64 = 4096;
 

@@ -486,7 +486,9 @@ impl Config {
 
 impl Policy {
     /// The longest round trip between two nodes that time-outs allow for. The manual allows a third
-    /// of the lease, and the rest is a margin.
+    /// of the lease, and the rest is a margin. A Primary that depends on a witness keeps its lease
+    /// through a lost connection if it reconnects within half of the lease. That takes five round
+    /// trips.
     pub fn round_trip_max(&self) -> std::time::Duration {
         std::time::Duration::from_millis((self.lease_ms / 2).into())
     }

@@ -1,4 +1,6 @@
 //! Decides when bursts compare the paths, and records their results.
+//!
+//! Replication leaves a slow or lossy path within about 20 s.
 
 use super::*;
 use crate::control::peers::quality::{self, Burst, CONFIRM_PAUSE, Grade, RECHECK_MIN};
