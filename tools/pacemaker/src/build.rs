@@ -49,6 +49,7 @@ pub(crate) fn operation(owner: &str, advised: &Operation) -> Element {
     op.set("timeout", &duration(advised.timeout_s));
     advised.role.inspect(|role| op.set("role", role));
     if advised.role == Some("Promoted") {
+        // A failed Primary keeps replicating, and can be promoted again.
         op.set("on-fail", "demote");
     }
     let level = Vec::from_iter(advised.writes.then(|| ("OCF_CHECK_LEVEL", "20".to_owned())));

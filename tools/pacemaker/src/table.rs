@@ -1,5 +1,5 @@
 //! The advised operations and settings. `replctl pacemaker` prints them, and `replctl check` judges
-//! by them. `docs/reference/pacemaker.md` gives the reasons for those that are only tuning.
+//! by them.
 
 use crate::cib::{self, is_true};
 use crate::xml::Element;
@@ -78,6 +78,7 @@ pub(crate) const DEVICE: &[Operation] = &[
     action("stop", 40, STOPS),
     monitor(3, 20, Some("Pacemaker never notices a dead device")),
 ];
+/// The monitor that writes detects an ext4 that has become read-only.
 pub(crate) const FILE_SYSTEM: &[Operation] = &[
     action("start", 60, STARTS),
     action("stop", 60, STOPS),
@@ -223,7 +224,9 @@ pub(crate) const FENCE_TIMEOUT: Setting = setting(Place::Property, "stonith-time
         |value| cib::seconds(value).is_none_or(|seconds| seconds >= 30),
         "a fence can time out while it waits for the lease, which blocks the failover",
     );
+/// Keeps the service where it is when another host returns.
 pub(crate) const STICKINESS: Setting = setting(Place::Default, "resource-stickiness", "200");
+/// Lets a failed resource return to its host.
 pub(crate) const FAILURE_TIMEOUT: Setting = setting(Place::Default, "failure-timeout", "180s");
 /// A change of the fence device restarts every resource that requires unfencing, which is the
 /// default. The service needs no such order, because a fenced node gets no promotion score.
@@ -257,6 +260,7 @@ pub(crate) const SETTINGS: [Setting; 12] = [
     ),
     setting(Place::Clone, "notify", "true"),
     setting(Place::Clone, "interleave", "true"),
+    // If a resource runs twice, Pacemaker stops the unexpected instance instead of both.
     setting(Place::Group, "multiple-active", "stop_unexpected"),
     FENCE_TIMEOUT,
     NO_QUORUM,
@@ -267,6 +271,7 @@ pub(crate) const SETTINGS: [Setting; 12] = [
             |value| value == "panic",
             "Pacemaker exits on a fenced host, and leaves its address up",
         ),
+    // Hosts that boot together wait 2 s instead of 20 s.
     setting(Place::Property, "dc-deadtime", "2s"),
     RECHECK,
 ];
