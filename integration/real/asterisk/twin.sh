@@ -5,7 +5,7 @@
 # all earlier records, and its virtual address must not have been on two hosts.
 # The hosts' disks have a cloud's limits, and the cluster is aged first.
 #
-# The script prints the table of docs/reference/figures.md. It fails if the cluster ends a call that
+# The script prints the table of docs/internals/measurements.md. It fails if the cluster ends a call that
 # the single host keeps, or is silent for much longer, unless the event names the promise for that.
 #
 #   twin.sh                      the events that need no kernel of their own
