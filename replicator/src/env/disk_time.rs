@@ -309,6 +309,12 @@ impl DiskTime {
         self.limit_blocks() / 2
     }
 
+    /// The most blocks for one read of a catch-up, which has only one in flight. A short queue does
+    /// not lower that, or the peer might never gain on the clients.
+    pub(crate) fn catch_up_blocks(&self) -> u64 {
+        self.long_limit_blocks() / 2
+    }
+
     /// The most blocks of `file` for one step of a job that ends each step before the next.
     pub(crate) fn step_blocks(&self, file: DataFile) -> u64 {
         let own_blocks = self.files[file.index()].limit_blocks();
@@ -316,12 +322,16 @@ impl DiskTime {
     }
 
     fn limit_blocks(&self) -> u64 {
-        let done = self.done.per_period();
         if self.is_short {
+            let done = self.done.per_period();
             (done * self.latency_ns / self.period_ns()).max(SHORT_LIMIT_BLOCKS_MIN)
         } else {
-            (done / LIMITS_PER_PERIOD).max(LIMIT_BLOCKS_MIN)
+            self.long_limit_blocks()
         }
+    }
+
+    fn long_limit_blocks(&self) -> u64 {
+        (self.done.per_period() / LIMITS_PER_PERIOD).max(LIMIT_BLOCKS_MIN)
     }
 
     /// The operations that the disks have lately done in [`LATENCIES`] latencies.

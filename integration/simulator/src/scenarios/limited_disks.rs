@@ -181,6 +181,37 @@ fn a_read_waits_for_little_of_a_write_back() {
     assert!(mean_us <= 2000 && rate >= 21, "{mean_us} µs, {rate} MiB/s");
 }
 
+/// The standby reads its missed records from the Primary's journal, one piece at a time.
+#[test]
+fn a_catch_up_beside_commits_reads_large_pieces() {
+    const MISSED_MIB: u64 = JOURNAL_MIB / 2;
+    let mut c = site([1000; 2]);
+    c.crash(B, KILL);
+    for block in (0..MISSED_MIB * MIB_BLOCKS).step_by(8) {
+        c.must_write(A, RECORDINGS, block, 8);
+    }
+    let mut database = Database::new(DATABASE, COMMIT_NS_MAX);
+    let (end, missed) = (c.now + 2 * WRITE_BACK, c.nodes[A].view.committed);
+    // The commits make the queue short.
+    while c.now < end {
+        database.step(&mut c);
+    }
+    c.restart(B);
+    let first = c.nodes[B].view.durable;
+    while c.nodes[B].view.durable.0 <= first.0 + 100 {
+        database.step(&mut c);
+        assert!(c.now < end + 20 * SECOND, "the catch-up does not begin");
+    }
+    let began = c.now;
+    while c.nodes[B].view.durable < missed {
+        database.step(&mut c);
+        assert!(c.now < end + 20 * SECOND, "the catch-up does not end");
+    }
+    let rate = MISSED_MIB * SECOND / (c.now - began);
+    // Pieces of 64 KiB would allow at most 104 MiB/s, at this disk's latency.
+    assert!(rate >= 120, "{rate} MiB/s");
+}
+
 /// Returns a site whose recordings have old data. Each disk has that many operations a second.
 fn used_site<const HOSTS: usize>(operations_per_second: [u64; HOSTS]) -> Cluster {
     let mut c = site([125; HOSTS]);

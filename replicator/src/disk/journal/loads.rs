@@ -106,7 +106,10 @@ impl<M: Memory> Disk<M> {
         }
         let first = self.log.entry(number)?;
         let (mut next, mut blocks, mut checksum) = (number + 1, first.blocks, first.checksum);
-        let blocks_max = LOAD_BLOCKS_MAX.min(env.disk_time().piece_blocks());
+        let blocks_max = LOAD_BLOCKS_MAX.min(match reason {
+            LoadFor::Apply | LoadFor::Read => env.disk_time().piece_blocks(),
+            LoadFor::Feed(_) | LoadFor::Fetch(..) => env.disk_time().catch_up_blocks(),
+        });
         while next < end && !is_pending(next) {
             let entry = self.log.entry(next)?;
             if entry.buffer.is_some() || u64::from(blocks + entry.blocks) > blocks_max {

@@ -31,7 +31,7 @@ impl<M: Memory> Disk<M> {
 
     /// Returns `None` if no memory is free.
     fn read_older_batches(&self, env: &mut Env<M>) -> Option<Search<M::Buffer>> {
-        let blocks_max = LOAD_BLOCKS_MAX.min(env.disk_time().piece_blocks());
+        let blocks_max = LOAD_BLOCKS_MAX.min(env.disk_time().catch_up_blocks());
         let range = self.log.older_range(blocks_max)?;
         let blocks = u32::try_from(range.end - range.start).expect("a read has few blocks");
         let buffer = env.alloc(Purpose::Core, blocks)?;
