@@ -189,7 +189,9 @@ impl<B: Buffer> Merge<B> {
             let blocks_max = if (volume, first) < self.single_reads_before {
                 1
             } else {
-                PIECE_BLOCKS_MAX.min(env.disk_time().step_blocks(DataFile::Store(volume)))
+                let time = env.disk_time();
+                let step_blocks = time.step_blocks(DataFile::Store(volume));
+                PIECE_BLOCKS_MAX.min(step_blocks.max(time.catch_up_blocks()))
             };
             let last = (first..end.min(first + blocks_max)).rfind(is_staged);
             let end = last.unwrap_or(first) + 1;
@@ -246,12 +248,12 @@ impl<B: Buffer> Merge<B> {
             && started < WRITES_MAX
             && env
                 .disk_time()
-                .has_room(Background::Job, DataFile::Store(volume))
+                .has_catch_up_room(Background::Job, DataFile::Store(volume))
         {
             let (from, action) = (piece.next, piece.action(staged, piece.next));
             let mut others = (from..piece.end).skip_while(|b| piece.action(staged, *b) == action);
             let to = others.next().unwrap_or(piece.end);
-            let to = to.min(from + env.disk_time().piece_blocks());
+            let to = to.min(from + env.disk_time().catch_up_blocks());
             piece.next = to;
             let offset = from * BLOCK_BYTES_U64;
             let op = match (action, &piece.buffer) {

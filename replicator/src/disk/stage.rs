@@ -47,7 +47,7 @@ impl<B> StageWrites<B> {
     fn start<M: Memory<Buffer = B>>(&mut self, env: &mut Env<M>) {
         let has_room = |env: &Env<M>, op: &DiskOp<B>| {
             let file = DataFile::of(op).expect("a resync writes the stage or a store");
-            env.disk_time().has_room(Background::Stage, file)
+            env.disk_time().has_catch_up_room(Background::Stage, file)
         };
         while self.in_flight < WRITES_MAX
             && let Some((serial, op)) = self.waiting.pop_front_if(|(_, op)| has_room(env, op))

@@ -293,13 +293,23 @@ impl DiskTime {
     /// Whether another operation on `file` may start. That is always so if the kind has none in
     /// flight.
     pub(crate) fn has_room(&self, kind: Background, file: DataFile) -> bool {
+        self.is_within(self.limit_blocks(), kind, file)
+    }
+
+    /// Like [`Self::has_room`], for a resync or a verification. Those have their own throttle, and
+    /// never get a short queue.
+    pub(crate) fn has_catch_up_room(&self, kind: Background, file: DataFile) -> bool {
+        self.is_within(self.long_limit_blocks(), kind, file)
+    }
+
+    fn is_within(&self, limit_blocks: u64, kind: Background, file: DataFile) -> bool {
         let blocks = self.blocks[kind as usize];
         let own_blocks = self.files[file.index()].limit_blocks();
         let is_below_operations =
             self.background_operations[kind as usize] < self.limit_operations();
         // The file's latency includes the transfer of a piece, so its limit has one too many.
-        let pieces_blocks = own_blocks.saturating_sub(self.piece_blocks());
-        blocks + OPERATION_BLOCKS <= self.limit_blocks().max(pieces_blocks)
+        let pieces_blocks = own_blocks.saturating_sub(limit_blocks / 2);
+        blocks + OPERATION_BLOCKS <= limit_blocks.max(pieces_blocks)
             && (is_below_operations || blocks < own_blocks)
     }
 
@@ -309,8 +319,8 @@ impl DiskTime {
         self.limit_blocks() / 2
     }
 
-    /// The most blocks for one read of a catch-up, which has only one in flight. A short queue does
-    /// not lower that, or the peer might never gain on the clients.
+    /// The most blocks for one operation of a catch-up, a resync or a verification. A short queue
+    /// does not lower that, or a peer might never gain on the clients.
     pub(crate) fn catch_up_blocks(&self) -> u64 {
         self.long_limit_blocks() / 2
     }

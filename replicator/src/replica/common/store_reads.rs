@@ -267,11 +267,11 @@ impl<B: Buffer> Read<B> {
     /// completion continues this read.
     fn continue_scan<M: Memory<Buffer = B>>(&mut self, env: &mut Env<M>, slot: usize) {
         let file = DataFile::Store(self.blocks.volume);
-        while self.ops_in_flight == 0 || env.disk_time().has_room(Background::Scan, file) {
+        while self.ops_in_flight == 0 || env.disk_time().has_catch_up_room(Background::Scan, file) {
             let Some(mut piece) = self.unread.runs().next() else {
                 return;
             };
-            let blocks_max = u32::try_from(env.disk_time().piece_blocks()).unwrap_or(u32::MAX);
+            let blocks_max = u32::try_from(env.disk_time().catch_up_blocks()).unwrap_or(u32::MAX);
             piece.end = piece.end.min(piece.start.saturating_add(blocks_max));
             piece.clone().for_each(|index| self.unread.remove(index));
             self.issue(env, slot, piece);
