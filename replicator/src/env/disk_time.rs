@@ -5,8 +5,9 @@
 //! milliseconds. The kinds are counted apart, so that a hung undo file does not slow the stores.
 //!
 //! Small operations are also limited to as many as keep the disk busy. More would only queue ahead
-//! of the next commit. While clients commit or read, that holds for blocks too: the queue is *short*.
-//! The disk is then sometimes idle, which would cost a copy up to a fifth of its rate if it held always.
+//! of the next commit. While clients commit or read, that holds for the blocks of write-back and undo
+//! too: their queue is *short*. The disk is then sometimes idle, which costs a copy up to a fifth of
+//! its rate.
 //!
 //! The rate includes the disks' idle time. A cloud's disk is fast for a short burst, and a rate from
 //! its busy time alone would promise too much. The limit still rises within a few periods.
