@@ -217,7 +217,8 @@ impl Bench {
             else {
                 return true;
             };
-            self.reads.on_completion(env, read, first..end, result);
+            self.reads
+                .on_completion(env, disk, read, first..end, result);
             false
         });
         std::iter::from_fn(|| self.reads.poll(env, disk)).collect()

@@ -139,3 +139,24 @@ fn a_resync_survives_two_shrinks_of_the_blocks_being_read_for_it() {
         c.conclude();
     }
 }
+
+#[test]
+fn a_scan_reads_no_further_piece_past_the_end_of_a_store_that_has_shrunk() {
+    for seed in 0..3 {
+        let mut c = past_the_journal(seed, Options::default());
+        assert_eq!(c.drop_node(A, C), Ok(()));
+        // After a pause, a scan begins with small pieces.
+        c.run_for(WRITE_BACK);
+        c.restart(C);
+        let (deadline, peer) = (c.deadline(A, 30 * SECOND), node_id(C));
+        let returned = c.admin(A, AdminCommand::Return { peer, deadline });
+        let read = c.pause_disk(A, reads_the_store);
+        assert_eq!(c.resize_and_wait(A, 50), Ok(()));
+        c.run_for(SECOND);
+        c.resume_disk(read);
+        assert_eq!(c.await_result(returned), Ok(()));
+        c.assert_same_data(A, C);
+        assert_no_bad_blocks(&c);
+        c.conclude();
+    }
+}

@@ -152,6 +152,8 @@ struct Read<B> {
     blocks: BlockBuffer<B>,
     /// Blocks of a scan that wait for room on the disk.
     unread: BlockSet,
+    /// Blocks that the volume lost before they were read. Their store may have shrunk already.
+    removed: BlockSet,
     /// Blocks that are unreadable.
     failed: BlockSet,
     ops_in_flight: u32,
@@ -199,6 +201,7 @@ impl<B: Buffer> StoreReads<B> {
             reader,
             blocks,
             unread: BlockSet::default(),
+            removed: BlockSet::default(),
             failed: BlockSet::default(),
             ops_in_flight: 0,
         });
@@ -215,16 +218,23 @@ impl<B: Buffer> StoreReads<B> {
     pub(crate) fn on_completion<M: Memory<Buffer = B>>(
         &mut self,
         env: &mut Env<M>,
+        disk: &Disk<M>,
         slot: usize,
         part: Range<u32>,
         result: Result<(), DiskError>,
     ) {
         let read = self.slots[slot].as_mut().expect("the read is in flight");
         read.ops_in_flight -= 1;
+        read.fit_to_volume(disk);
         match result {
             Ok(()) => {}
             Err(_) if part.len() == 1 => read.failed.add(part.start, 1),
-            Err(_) => part.for_each(|index| read.issue(env, slot, index..index + 1)),
+            Err(_) => {
+                let removed = read.removed;
+                for index in part.filter(|&index| !removed.has(index)) {
+                    read.issue(env, slot, index..index + 1);
+                }
+            }
         }
         if read.is_scan() {
             read.continue_scan(env, slot);
@@ -261,6 +271,17 @@ impl<B: Buffer> Read<B> {
             self.reader,
             Reader::BlockServer { .. } | Reader::Verification { .. }
         )
+    }
+
+    /// Gives up the blocks past the end of the volume.
+    fn fit_to_volume<M: Memory<Buffer = B>>(&mut self, disk: &Disk<M>) {
+        let range = self.blocks.range();
+        let volume_end = disk.sums().blocks(self.blocks.volume);
+        for block in volume_end.max(range.start)..range.end {
+            let index = self.blocks.index_of(block);
+            self.removed.add(index, 1);
+            self.unread.remove(index);
+        }
     }
 
     /// Starts the pieces that the disk has room for. One is always in flight, because only its
@@ -302,7 +323,7 @@ impl<B: Buffer> Read<B> {
         let (volume, sums) = (blocks.volume, disk.sums());
         let may_be_overwritten = blocks.generation != disk.generation();
         let bytes = blocks.buffer.bytes();
-        for index in blocks.missing().iter() {
+        for index in blocks.missing().without(self.removed).iter() {
             let block = blocks.start + u64::from(index);
             if block >= sums.blocks(volume) {
                 // The volume shrank during the read.

@@ -38,9 +38,8 @@ impl<M: Memory> Replica<M> {
             For::Read {
                 read, first, end, ..
             } => {
-                return self
-                    .reads
-                    .on_completion(&mut self.env, read, first..end, result);
+                let (env, disk) = (&mut self.env, &self.disk);
+                return (self.reads).on_completion(env, disk, read, first..end, result);
             }
         };
         self.or_fault(result);
