@@ -721,6 +721,26 @@ fn a_drop_cancels_a_waiting_return() {
 }
 
 #[test]
+fn the_second_of_two_members_is_admitted_as_soon_as_its_merge_ends() {
+    for seed in 0..6 {
+        let mut c = serving(seed, options(2, 0));
+        c.crash(B, KILL);
+        c.run_for(2 * SECOND);
+        assert_eq!(c.confirm_stopped(A, B), Ok(()));
+        super::resync::fill_the_journal(&mut c, A);
+        c.nodes[B].io.slow[STORE] = 100;
+        c.restart(B);
+        let (deadline, peer) = (c.deadline(A, 60 * SECOND), node_id(B));
+        c.admin(A, AdminCommand::Return { peer, deadline });
+        assert!(c.run_until(20 * SECOND, |c| c.nodes[B].resync.merging.is_some()));
+        assert!(c.run_until(20 * SECOND, |c| c.nodes[B].resync.merging.is_none()));
+        let is_member = |c: &Cluster| c.membership(A, B) == Membership::Full;
+        assert!(c.run_until(30 * MS, is_member), "seed {seed}");
+        c.conclude();
+    }
+}
+
+#[test]
 fn in_a_two_node_cluster_a_merging_node_is_not_yet_a_member() {
     for seed in 0..3 {
         let mut c = serving(seed, options(2, 0));

@@ -197,6 +197,7 @@ impl<M: Memory> Replica<M> {
             Job::Switch { restart, .. } => self.on_image_switched(*restart),
             Job::Merge(_) => {
                 self.with_resync(|resync, cx| resync.on_merged(cx));
+                self.report_disks();
                 // The new image gets its point before the next write-back.
                 let are_late = self.are_disks_late();
                 self.disk.watch_undo(&mut self.env, are_late);

@@ -181,19 +181,7 @@ impl<M: Memory> Replica<M> {
                     conn,
                     epoch,
                     number,
-                } => {
-                    let (applied, disks) = (self.applied_in_stores(), self.disks_state());
-                    self.peers.send(
-                        &mut self.env,
-                        conn,
-                        Frame::HeartbeatAck {
-                            epoch,
-                            number,
-                            applied,
-                            disks,
-                        },
-                    );
-                }
+                } => self.send_heartbeat_ack(conn, epoch, number),
                 Reply::ConfigAck {
                     conn,
                     at: RecordId { epoch, seq },
@@ -206,6 +194,30 @@ impl<M: Memory> Replica<M> {
                     self.peers.broadcast(&mut self.env, &frame);
                 }
             }
+        }
+    }
+
+    fn send_heartbeat_ack(&mut self, conn: ConnId, epoch: Epoch, number: u64) {
+        let frame = Frame::HeartbeatAck {
+            epoch,
+            number,
+            applied: self.applied_in_stores(),
+            disks: self.disks_state(),
+        };
+        self.peers.send(&mut self.env, conn, frame);
+    }
+
+    /// Tells the Primary of the disks' state before its next heartbeat asks, because an admission
+    /// may wait for that (M4). No heartbeat has the number 0, so this supports no lease.
+    pub(super) fn report_disks(&mut self) {
+        let promised = [
+            self.disk.durable_state().promised,
+            self.disk.superblock().promised,
+        ];
+        if let Some(upstream) = self.role().live_upstream()
+            && promised == [upstream.epoch; 2]
+        {
+            self.send_heartbeat_ack(upstream.conn, upstream.epoch, 0);
         }
     }
 
