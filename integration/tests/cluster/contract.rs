@@ -298,7 +298,7 @@ fn status_has_every_key_before_and_after_the_first_promotion() {
 
 #[test]
 fn every_developers_command_is_there() {
-    let page = page();
+    let page = std::fs::read_to_string(workspace().join("integration/README.md")).expect("a page");
     let aliases = std::fs::read_to_string(workspace().join(".cargo/config.toml")).expect("aliases");
     let (mut all, mut present) = (BTreeSet::new(), BTreeSet::new());
     for row in rows(section(&page, "Commands for developers")) {

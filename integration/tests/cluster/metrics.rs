@@ -141,15 +141,18 @@ fn the_page_has_exactly_the_documented_metrics() {
     let mut documented = BTreeMap::new();
     for row in text.lines().filter(|line| line.starts_with("| `repld_")) {
         let cells: Vec<_> = row.trim_matches('|').split('|').map(str::trim).collect();
-        let [name, kind, unit, labels, meaning] = cells[..] else {
-            panic!("{row} has not five cells");
+        let [name, labels, meaning] = cells[..] else {
+            panic!("{row} has not three cells");
         };
         let name = name.trim_matches('`').to_owned();
         assert!(!meaning.is_empty(), "{name} has no meaning");
-        let bare = name.trim_end_matches("_total");
-        for known in ["seconds", "bytes"] {
-            assert_eq!(bare.ends_with(known), unit == known, "the unit of {name}");
-        }
+        let kind = if name.ends_with("_total") {
+            "counter"
+        } else if name.ends_with("_duration_seconds") {
+            "histogram"
+        } else {
+            "gauge"
+        };
         let labels = labels.split(", ").filter(|label| !label.is_empty());
         let labels: BTreeSet<String> = labels.map(str::to_owned).collect();
         let row = (kind.to_owned(), labels);
