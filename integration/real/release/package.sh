@@ -54,6 +54,9 @@ if [ -n "$lint" ]; then
     say "packages are built, lintian has nothing to say"
 fi
 (cd "$packages" && sha256sum --check --strict --quiet SHA256SUMS && grep -qF "${deb##*/}" SHA256SUMS) || die "the checksums of the packages"
+# Messages and links name the pages, so none may be compressed or renamed.
+dpkg-deb --fsys-tarfile "$deb" | tar -t | sed -n 's,^./usr/share/doc/replicator/,,p' > "$T/pages"
+! git -C "$here/../.." ls-files README.md CHANGELOG.md docs | grep -vxFf "$T/pages" || die "the package lacks these pages"
 
 # A release needs no tag, but a commit whose changelog names its version.
 check_release() {
