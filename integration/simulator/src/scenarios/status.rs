@@ -18,6 +18,19 @@ fn steps(c: &Cluster, node: usize) -> Vec<NextStep> {
 }
 
 #[test]
+fn a_peer_that_has_not_answered_a_new_primary_is_not_behind_by_the_whole_journal() {
+    let mut c = at_rest(0, Options::default());
+    c.nodes[C].io.hung_until.fill(c.now + 2 * SECOND);
+    c.must_demote(A);
+    c.must_promote(B);
+    assert!(c.is_connected(B, C));
+    assert_eq!(c.peer_view(B, C).behind_bytes, None);
+    let has_all = |c: &Cluster| c.peer_view(B, C).behind_bytes == Some(0);
+    assert!(c.run_until(10 * SECOND, has_all));
+    c.conclude();
+}
+
+#[test]
 fn no_healthy_peer_is_shown_as_inconsistent_after_the_first_promotion() {
     for nodes in [2, 3, 5] {
         let mut c = serving(nodes as u64, of_nodes(nodes));
