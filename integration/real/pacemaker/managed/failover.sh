@@ -14,6 +14,9 @@ sends_from "$active" 192.0.2.10 || die "$active does not send from the virtual a
 
 query() { [ -z "${DATABASE:-}" ] || expect "$active" 0 "cd /; runuser -u postgres -- psql -c '$1'" "${@:2}"; }
 query "drop table if exists calls; create table calls as select 4711"
+# Asterisk does not sync a voicemail. This wait ends before the kernel would write the file by itself.
+run "$active" "echo hello > /srv/pbx/voicemail"
+wait_for 4 "the voicemail has left the cache" gives "$active" 0 "filefrag -v /srv/pbx/voicemail > extents && ! grep delalloc extents && ! pgrep -x sync"
 power_off "$active"
 wait_for 40 "another host takes over" has_left "$active"
 lost=$active
@@ -24,3 +27,4 @@ settle
 # Only this test has a real journal. The hosts have no ssh.
 expect "$active" 0 "tar -xzOf \$(replctl incident)" "repld@pbx.service repld: " "pacemaker.service pacemaker-contr: " "$lost stopped answering"
 query "table calls" 4711
+expect "$active" 0 "cat /srv/pbx/voicemail" hello
