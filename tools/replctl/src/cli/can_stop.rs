@@ -108,8 +108,8 @@ fn warn_of_mounts(config: &Config, node: &Node) -> bool {
     let sequel = match judge(config, &ask_all(config, node)).has_auto_failover {
         true => "the disk is then free for the protected service",
         false => {
-            "nobody takes over: to move it, unmount it here, run replctl demote, and mount it on \
-             another host"
+            "nobody takes over: to move it, unmount it here, and mount it on another host. For a \
+             device that you have attached yourself, also detach and demote"
         }
     };
     let places = places.join(", ");

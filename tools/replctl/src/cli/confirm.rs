@@ -22,8 +22,8 @@ thread_local! {
 pub(super) fn force(resource: &str, node: &str) -> Result<(), Failure> {
     let what = format!(
         "This can lose acknowledged writes: {node} continues alone, without any writes that only \
-         the other nodes have. The other nodes must be stopped.\nType the name of the resource \
-         to continue: "
+         the other nodes have. The other nodes must be stopped.\nType {resource}, the \
+         resource's name, to continue: "
     );
     let refusal = format!(
         "not promoted: --force can lose acknowledged writes. To confirm that, and that the other \
@@ -48,7 +48,8 @@ pub(super) fn last_host_is_off(host: &str) -> Result<(), Failure> {
 
 /// Confirms a decision with the resource's name. `loss` says what the decision gives up.
 pub(super) fn loss(resource: &str, loss: &str) -> Result<(), Failure> {
-    let what = format!("If you continue, {loss}.\nType the name of the resource to continue: ");
+    let what =
+        format!("If you continue, {loss}.\nType {resource}, the resource's name, to continue: ");
     let refusal = format!(
         "nothing was changed: if you continue, {loss}. To confirm that, give the resource's name, \
          {resource}, as one line on stdin"
@@ -59,8 +60,8 @@ pub(super) fn loss(resource: &str, loss: &str) -> Result<(), Failure> {
 /// Confirms an invalidation with the resource's name.
 pub(super) fn invalidate(resource: &str, node: &str) -> Result<(), Failure> {
     let what = format!(
-        "This discards all data on {node}, and copies it again from the Primary.\nType the name \
-         of the resource to continue: "
+        "This discards all data on {node}, and copies it again from the Primary.\nType \
+         {resource}, the resource's name, to continue: "
     );
     let refusal = format!(
         "nothing was discarded: to confirm that the data on {node} may be lost, give the \

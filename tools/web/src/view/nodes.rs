@@ -120,9 +120,9 @@ fn disk(status: &Status, causes: &[Problem]) -> Markup {
 pub(super) fn disk_class(state: DiskState) -> &'static str {
     match state {
         DiskState::UpToDate => "fact good",
-        DiskState::Inconsistent | DiskState::Failed | DiskState::Diskless => "fact bad",
+        DiskState::Inconsistent | DiskState::Failed => "fact bad",
         DiskState::Outdated | DiskState::Consistent => "fact warn",
-        DiskState::DUnknown => "fact",
+        DiskState::DUnknown | DiskState::Diskless => "fact",
     }
 }
 

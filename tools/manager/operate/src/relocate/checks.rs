@@ -75,7 +75,8 @@ pub(super) fn without_failover(
         .or_else(|why| refuse(ExitCode::Failed, why.to_string()))?;
     answers.judge(config).move_to(to)?;
     let text = format!(
-        "the config has no [failover] or [service], so move by hand: {first}on {to} run replctl promote"
+        "the config has no [failover] or [service], so move by hand. Unmount a file system of the \
+         type replicator, and mount it on {to}. For any other device, {first}on {to} run replctl promote"
     );
     refuse(ExitCode::Failed, text)
 }

@@ -149,7 +149,7 @@ pub(super) fn is_removed(job: &Job<'_>) -> bool {
 pub(super) fn loss(job: &Job<'_>) -> Option<String> {
     let text = read_parts(job.config).ok()?.rest;
     (remove(&text, job.record.undo_bytes) != text)
-        .then(|| "[undo] leaves the config too, which deletes this host's points.".to_owned())
+        .then(|| "[undo] is removed from the config, which deletes this host's points.".to_owned())
 }
 
 #[cfg(test)]

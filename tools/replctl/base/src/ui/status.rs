@@ -398,9 +398,9 @@ fn disk(state: DiskState) -> Cell {
         state.as_str(),
         match state {
             DiskState::UpToDate => Colour::Good,
-            DiskState::Inconsistent | DiskState::Failed | DiskState::Diskless => Colour::Bad,
+            DiskState::Inconsistent | DiskState::Failed => Colour::Bad,
             DiskState::Outdated | DiskState::Consistent => Colour::Warn,
-            DiskState::DUnknown => Colour::Plain,
+            DiskState::DUnknown | DiskState::Diskless => Colour::Plain,
         },
     )
 }

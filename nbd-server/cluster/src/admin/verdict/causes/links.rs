@@ -232,7 +232,9 @@ fn mute(cluster: &ClusterView<'_>, name: &str, silence: &Silence) -> Problem {
     let mut known = cluster.reports().filter_map(|r| r.diagnosis.as_ref());
     let step = match known.any(|it| it.peer_addresses.contains_key(name)) {
         true => "it runs with another config file, so compare its own address there",
-        false => "if it runs, check its firewall, address and certificates, or it cannot reconnect",
+        false => {
+            "switch it on if it is off; otherwise check its firewall, address and certificates"
+        }
     };
     Problem::cause(Code::Unreachable, Some(name), Urgency::Fault, text)
         .quoting_silence()

@@ -43,7 +43,8 @@ pub(super) fn route(facts: &Facts) -> Result<Route, Failure> {
         }
         _ if facts.is_primary => {
             return refuse(format!(
-                "the service ends up on the last host that is undone: run `{}` on {} first",
+                "the active host is reverted last, and keeps the service: run `{}` on {} \
+                 first, or move the service to the host that shall keep it",
                 facts.command("protect --revert"),
                 declaring(facts)
             ));
@@ -165,8 +166,8 @@ fn to_local(facts: &Facts, steps: Steps) -> Plan {
     Plan {
         summary: format!(
             "The service returns to local directories on {me}, with its newest data.\n\
-             Replaced files stay in DIRECTORY.before-protect. The volumes keep their files in \
-             .protect, until the next replctl protect deletes them."
+             Replaced files stay in DIRECTORY.before-protect. Each volume keeps a copy of its \
+             files in its folder .protect, until the next replctl protect deletes it."
         ),
         risks: vec!["the service is stopped for the copy, and is no longer replicated".to_owned()],
         ..Plan::new(steps.0, outcome)

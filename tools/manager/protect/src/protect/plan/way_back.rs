@@ -12,7 +12,7 @@ use crate::protect::step::{Change, Steps};
 /// `again` is the command that continues the interrupted one.
 pub(in crate::protect) fn way_back(facts: &Facts, again: &str) -> Plan {
     let (progress, mut steps) = (facts.progress, Steps::default());
-    let advice = format!("Fix that, and run `{again}` to continue");
+    let advice = format!("Fix any error above, and run `{again}` to continue");
     let stay = || Plan::new(Vec::new(), &advice);
     let resume = |mut steps: Steps, enables| {
         if !facts.has_section {
