@@ -17,7 +17,7 @@ three_hosts() {
     blocks three "Set up the disk" clients
     blocks guide "Attach with plain nbd-client" clients
     blocks two "Two hosts and a witness" install
-    sed -i 's/--undo 1GiB/--undo 64MiB/' "$share/block-three-1"
+    sed -i 's/--undo 40GiB/--undo 64MiB/' "$share/block-three-1"
     # Block 1 is typed on each host, like the first line of block 2. Each program in a list counts.
     programs_in() { sed -E '/^#/d; s/&&|\|\||[;|]/\n/g' "$share/block-three-$1" | grep -c '[^ ]'; }
     commands=$((${#names[@]} * ($(programs_in 1) + 1) + $(programs_in 2) - 1))

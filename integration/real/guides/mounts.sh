@@ -14,7 +14,7 @@ debian_packages=(systemd systemd-sysv dbus udev iproute2 procps kmod e2fsprogs r
 # guide_lines HEADING N [LINES]: prints that block of a section of clients.md
 guide_lines() {
     awk -v heading="## $1" -v n="$2" '/^## / { on = $0 == heading } on && /^```/ { fences++; next } on && fences == 2 * n - 1' "$root/docs/guides/clients.md" |
-        sed -n "${3:-1,\$}{s/32GiB/512MiB/; s/1GiB/64MiB/; p}"
+        sed -n "${3:-1,\$}{s/32GiB/512MiB/; s/40GiB/64MiB/; p}"
 }
 set_up_lines() { guide_lines "Set up the disk" "$@"; }
 nbd_client_lines() { guide_lines "Attach with plain nbd-client" 1 "$@"; }

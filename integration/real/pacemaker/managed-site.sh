@@ -24,7 +24,7 @@ esac
 # Adapts the guide's text to this site, and makes the changes that the guide names for its layout.
 adapted() {
     local edits=(-e 's/192.168.1.100/192.0.2.10/g; s/192.168.1\./192.0.2.1/g; s/32GiB/256MiB/; s/-u hacluster/& -p for-this-site/')
-    edits+=(-e 's/--undo 1GiB/--undo 64MiB/')
+    edits+=(-e 's/--undo 40GiB/--undo 64MiB/')
     case $layout in
         witness) edits+=(-e 's/--node pbx-c/--witness pbx-c/') ;;
         qdevice) edits+=(-e 's/--node pbx-c=[^ ]*/--repl-witness pbx-w=203.0.113.5/; s/ pbx-c\( addr=[^ ]*\)*//') ;;
@@ -132,6 +132,9 @@ create_disk() {
     fi
     for n in "${data_hosts[@]}"; do typed "$n" disable; done
     typed pbx-a first
+    run pbx-a "install -d -o nobody /var/{lib,log,spool}/asterisk"
+    typed pbx-a copy
+    run pbx-a "runuser -u nobody -- touch /srv/pbx/var/{lib,log,spool}/asterisk/own"
     typed pbx-a last
     [ -n "${DATABASE:-}" ] || return 0
     run pbx-a "set -e; $(block sh first | adapted | sed 's/attach data/attach db/'); cp -a /var/lib/postgresql/. /srv/pbx"
