@@ -129,8 +129,9 @@ async fn look(
     let (view, node, now_ms) = (cx.snapshot().view, cx.node(), now_ms());
     let is_secondary = |name: &str| {
         let peer = view.peers.iter().find(|peer| cx.name_of(peer.node) == name);
+        // A fence can come before the connection to a dead host has timed out.
         peer.is_some_and(|p| {
-            p.connection == ConnectionState::Connected && p.role == Role::Secondary
+            p.connection == ConnectionState::Connected && p.role == Role::Secondary && !p.fenced
         })
     };
     let primary = view.primary.map(|primary| cx.name_of(primary));
