@@ -134,7 +134,7 @@ create_disk() {
     typed pbx-a first
     run pbx-a "install -d -o nobody /var/{lib,log,spool}/asterisk"
     typed pbx-a copy
-    run pbx-a "runuser -u nobody -- touch /srv/pbx/var/{lib,log,spool}/asterisk/own"
+    run pbx-a "runuser -u nobody -- touch /srv/pbx/var/{lib,log,spool}/asterisk/own && rm -r /srv/pbx/var /var/{lib,log,spool}/asterisk"
     typed pbx-a last
     [ -n "${DATABASE:-}" ] || return 0
     run pbx-a "set -e; $(block sh first | adapted | sed 's/attach data/attach db/'); cp -a /var/lib/postgresql/. /srv/pbx"
