@@ -239,13 +239,14 @@ impl<M: Memory> Status<'_, M> {
     }
 }
 
-/// Fills in how far a follower of this Primary has come. That is unknown until its first
+/// Fills in how far a follower of this Primary has come. Its lag is unknown until its first
 /// acknowledgement.
 pub(crate) fn count_progress<M: Memory>(disk: &Disk<M>, peer: &Peer, view: &mut PeerView) {
     view.applied = Some(peer.applied());
-    if peer.acked() > Seq(0) && !peer.is_in_resync() && peer.feed() != Feed::NotMember {
+    if !peer.is_in_resync() && peer.feed() != Feed::NotMember {
         let log = disk.log();
         let lag = log.tail().position - log.tail_with(peer.acked()).position;
-        (view.durable, view.behind_bytes) = (Some(peer.acked()), Some(lag * BLOCK_BYTES_U64));
+        view.durable = Some(peer.acked());
+        view.behind_bytes = (peer.acked() > Seq(0)).then_some(lag * BLOCK_BYTES_U64);
     }
 }
