@@ -272,6 +272,8 @@ pub struct View {
     /// Until when this node, as a voter, respects another Primary's lease. Zero if there is no such
     /// lease.
     pub heard_lease_until: Time,
+    /// When the last heartbeat of a Primary has arrived, or else when this node has started.
+    pub heartbeat_at: Time,
     /// The number of client requests in progress.
     pub requests: u32,
     /// The upper limit of `requests`.

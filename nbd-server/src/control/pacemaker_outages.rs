@@ -1,7 +1,8 @@
 //! Measures the outages of a service that Pacemaker runs, on the host where they end.
 //!
-//! An outage begins when this node loses the Primary, or when Pacemaker's view lacks a resource. It
-//! ends when a new view shows all resources on this host. Without an outage, no timer runs here.
+//! An outage begins with the last heartbeat of a lost Primary, with a demotion, or when Pacemaker's
+//! view lacks a resource. It ends when a new view shows all resources on this host. Without an
+//! outage, no timer runs here.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -35,19 +36,20 @@ fn is_interrupted(view: &View) -> bool {
 }
 
 impl Watch {
-    fn begin(&mut self, now_ms: u64, remedy: Remedy, cause: String) {
+    fn begin(&mut self, began_ms: u64, remedy: Remedy, cause: String) {
         let outage = Outage {
             remedy,
             cause,
             ..Outage::default()
         };
-        self.open.get_or_insert((now_ms, outage));
+        self.open.get_or_insert((began_ms, outage));
     }
 
     /// Follows the Primary. `is_secondary` says whether a peer is connected in that role.
     fn follow(
         &mut self,
         now_ms: u64,
+        heartbeat_ms: u64,
         me: &str,
         primary: Option<String>,
         is_secondary: impl Fn(&str) -> bool,
@@ -57,15 +59,16 @@ impl Watch {
             .take()
             .filter(|old| Some(old) != primary.as_ref())
         {
-            let cause = match old == me || is_secondary(&old) {
-                true => format!("{old} was demoted"),
-                false => format!("{old} stopped answering"),
+            let (began_ms, cause) = match old == me || is_secondary(&old) {
+                true => (now_ms, format!("{old} was demoted")),
+                // The connection to a dead host lasts for seconds.
+                false => (heartbeat_ms, format!("{old} stopped answering")),
             };
             let remedy = match old == me {
                 true => Remedy::Restarted(Vec::new()),
                 false => Remedy::MovedFrom(old),
             };
-            self.begin(now_ms, remedy, cause);
+            self.begin(began_ms, remedy, cause);
         }
         // The host of that node records the outage.
         if primary.as_ref().is_some_and(|name| name != me) {
@@ -135,7 +138,8 @@ async fn look(
         })
     };
     let primary = view.primary.map(|primary| cx.name_of(primary));
-    watch.follow(now_ms, &node.name, primary, is_secondary);
+    let heartbeat_ms = view.heartbeat_at.0 / 1_000_000;
+    watch.follow(now_ms, heartbeat_ms, &node.name, primary, is_secondary);
     if watch.served.as_ref() != Some(&node.name) {
         watch
             .open
@@ -160,8 +164,10 @@ mod tests {
     use super::*;
 
     /// Returns the outages that `b` records. Each step takes a second, and is a Primary or a view.
+    /// In the step `silent`, `a` is still connected, but sends no heartbeat.
     fn outages(steps: &str) -> Vec<(u64, Remedy, String)> {
         let (mut watch, mut found) = (Watch::default(), Vec::new());
+        let mut heartbeat_ms = 0;
         for (now_ms, step) in (0..).step_by(1000).zip(steps.split(' ')) {
             let mut view = View {
                 promoted: Some("b".into()),
@@ -176,10 +182,14 @@ mod tests {
             }));
             let seen = match step {
                 "a" | "b" | "c" | "none" => {
+                    if step == "a" || step == "c" {
+                        heartbeat_ms = now_ms;
+                    }
                     let primary = (step != "none").then(|| step.to_owned());
-                    watch.follow(now_ms, "b", primary, |peer| peer == "c");
+                    watch.follow(now_ms, heartbeat_ms, "b", primary, |peer| peer == "c");
                     continue;
                 }
+                "silent" => continue,
                 "late" => Err(NoView::Late),
                 "absent" => Err(NoView::NoReporter),
                 "unpromoted" => Ok(View::default()),
@@ -191,13 +201,19 @@ mod tests {
     }
 
     #[test]
-    fn an_outage_lasts_from_the_loss_of_the_primary_until_every_resource_runs() {
+    fn an_outage_lasts_from_the_last_sign_of_the_primary_until_every_resource_runs() {
         let from = |name: &str| Remedy::MovedFrom(name.into());
         let sip = Remedy::Restarted(vec!["sip".into()]);
         for (steps, length_ms, remedy, cause) in [
             (
                 "a none none b late unpromoted lacks runs runs",
-                6000,
+                7000,
+                from("a"),
+                "a stopped answering",
+            ),
+            (
+                "a a silent silent b runs",
+                4000,
                 from("a"),
                 "a stopped answering",
             ),

@@ -73,6 +73,7 @@ impl<M: Memory> Replica<M> {
             } else {
                 Time(0)
             },
+            heartbeat_at: self.tracker.heartbeat_at(),
             requests_max: self.env.config().requests_max,
             integrity: Integrity {
                 bad_blocks: repairs.found,
