@@ -63,6 +63,8 @@ struct RateMeter {
 
 impl RateMeter {
     const SPAN_NS: u64 = 10_000_000_000;
+    /// A shorter time can lie between two steps of the resync, and would give a rate of zero.
+    const SPAN_MIN_NS: u64 = 1_000_000_000;
 
     /// Adds a sample of the remaining bytes, and returns the rate in bytes per second.
     fn sample(&mut self, at: Time, sync: Option<view::SyncView>) -> Option<u64> {
@@ -77,12 +79,12 @@ impl RateMeter {
             self.later = Some(now);
         }
         let (since, left) = self.earlier.unwrap_or(later);
-        let nanos = u128::from(at.since(since)).max(1);
-        let bytes = u128::from(left.saturating_sub(sync.left_bytes));
-        if at == since {
+        let nanos = at.since(since);
+        if nanos < Self::SPAN_MIN_NS {
             return None;
         }
-        u64::try_from(bytes * 1_000_000_000 / nanos).ok()
+        let bytes = u128::from(left.saturating_sub(sync.left_bytes));
+        u64::try_from(bytes * 1_000_000_000 / u128::from(nanos)).ok()
     }
 }
 
@@ -394,6 +396,10 @@ mod tests {
             [None, Some(100), None]
         );
         assert_eq!([rate(5, Some(50)), rate(6, Some(40))], [None, Some(10)]);
+
+        let (mut meter, sync) = (RateMeter::default(), Some(view::SyncView::default()));
+        let rates = [0, 1_000_000, 2_000_000_000].map(|at| meter.sample(Time(at), sync));
+        assert_eq!(rates, [None, None, Some(0)]);
     }
 
     #[test]
