@@ -84,8 +84,8 @@ fn first_data_node(config: &Config) -> &Node {
 }
 
 /// Follows the steps on a host that has Pacemaker.
-pub(super) const FOR_PACEMAKER: &str = "\nFor Pacemaker, format the volumes as above. Then unmount, \
-    detach and demote, and read replctl help pacemaker.\n";
+pub(super) const FOR_PACEMAKER: &str = "\nFor Pacemaker, only set up the other hosts as above. \
+    Then follow the guide that replctl help pacemaker names.\n";
 
 /// Returns the text for a host that has got its command, and all later steps, from the first host.
 pub(super) fn on_further_host(config: &Config) -> String {
