@@ -250,10 +250,15 @@ page_operate() {
 drop_the_data() { run "$active" "mariadb -e 'drop table asteriskcdrdb.cdr' && rm -r $mailbox"; }
 
 page_undo() {
+    local recordings=/srv/pbx/var/spool/asterisk/monitor
+    run "$active" "mkdir -p $recordings && echo call > $recordings/1.wav"
     note_the_moment
     instead "--at 10:15" "--at $moment"
     drop_the_data
+    run "$active" "rm -r $recordings"
     plain_steps "Get a deleted directory back" 1
+    run pbx-a "grep call $recordings/1.wav"
+    run pbx-a "$(block sh voicemail)"
     run pbx-a "$(block sh mariadb)"
     plain_steps "Get a deleted directory back" 2
     works_on pbx-a

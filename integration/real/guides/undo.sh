@@ -16,11 +16,16 @@ has_ended() { ! grep -qs '^State:.[^Z]' "/proc/$1/status"; }
 
 configure '$a [undo]\nsize = "512MiB"'
 install_cluster "${names[@]}"
-voicemail=/srv/pbx/var/spool/asterisk/voicemail
+recordings=/srv/pbx/var/spool/asterisk/monitor box=/srv/pbx/var/spool/asterisk/voicemail/default/100
 a=$T/pbx-a/disk1 b=$T/pbx-b/disk1
 for n in pbx-a pbx-b; do at_end "'$T/bin/on' $n 'umount -l /mnt/old-data'"; done
 run pbx-a "install -d -o postgres /srv/pbx/postgresql /run/postgresql
-    mkdir -p ${voicemail%/*} && cp -r '$guides' $voicemail"
+    mkdir -p $box/{INBOX,Old} && cp -r '$guides' $recordings"
+# leave_message FILE TEXT
+leave_message() { run pbx-a "echo 'callerid=$2' > $box/$1.txt && echo '$2' > $box/$1.wav"; }
+leave_message INBOX/msg0000 deleted
+leave_message INBOX/msg0001 heard
+leave_message INBOX/msg0002 "deleted too"
 pg "initdb --no-sync -k --wal-segsize 1 /srv/pbx/postgresql"
 at_end "'$T/bin/on' pbx-a 'runuser -u postgres -- $pgbin/pg_ctl stop -m immediate -D /srv/pbx/postgresql'"
 pg "pg_ctl start -t 300 -D /srv/pbx/postgresql -l /run/postgresql/log -o '-c max_wal_size=32MB'"
@@ -37,13 +42,21 @@ wait_for 30 "the table is ten seconds old" is_after $((EPOCHSECONDS + 10))
 # In this zone, it is 10:15:10 now.
 zone=$(date -u -d "@$((EPOCHSECONDS - 36910))" +PBX%T)
 sql "drop table calls"
-run pbx-a "rm -r $voicemail && sync -f /srv/pbx"
+run pbx-a "rm -r $recordings $box/INBOX/*"
+leave_message Old/msg0000 heard
+leave_message INBOX/msg0000 new
+run pbx-a "sync -f /srv/pbx"
 run pbx-a "replctl attach data $a --at now --timeout 120 | tail -n 1 | sh"
-run pbx-a "cd /mnt/old-data && test -e postgresql && test ! -e ${voicemail#/srv/pbx/}"
+run pbx-a "cd /mnt/old-data && test -e postgresql && test ! -e ${recordings#/srv/pbx/}"
 follow undo "Get a deleted directory back" 2
 
 TZ=$zone follow undo "Get a deleted directory back" 1
-run pbx-a "diff -r '$guides' $voicemail"
+run pbx-a "diff -r '$guides' $recordings"
+for _ in first again; do
+    run pbx-a "$(printed undo "Get a deleted directory back" "sh voicemail")"
+    accepted pbx-a "cat $box/*/*.wav | paste -sd ,"
+    [ "$(cat "$T/said.log")" = "new,deleted,deleted too,heard" ] || die "the mailbox has: $(cat "$T/said.log")"
+done
 run pbx-a "$(printed ../reference/undo "Get a PostgreSQL table back" sh)"
 [ "$(sql "$digest")" = "$before" ] || die "the table differs"
 wait_for 30 "pgbench goes on" commits_exceed "$(commits)"

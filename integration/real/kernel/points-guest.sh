@@ -28,8 +28,8 @@ follow() {
     done 3< /run/commands
 }
 
-mkdir /run/voicemail
-for n in 1 2 3; do head -c 100K /dev/urandom > /run/voicemail/$n.wav; done
+mkdir /run/monitor
+for n in 1 2 3; do head -c 100K /dev/urandom > /run/monitor/$n.wav; done
 for kind in ext4 xfs; do
     does 0 pbx-a attach --timeout 120 $kind /dev/nbd0
     must mkfs.$kind -q -L pbx /dev/nbd0
@@ -37,21 +37,21 @@ for kind in ext4 xfs; do
     must udevadm trigger --action=change /dev/nbd0
     within 30 linked nbd0
     must mount /dev/nbd0 /mnt/$kind
-    must cp -r /run/voicemail /mnt/$kind/
+    must cp -r /run/monitor /mnt/$kind/
     rm -f /run/stop
     : > /run/synced
     /usr/bin/python3 -S $share/mount-writer.py write /mnt/$kind /run/synced /run/stop &
     writing=$!
     within 60 writes_exceed 0
-    does 0 pbx-a mark "with voicemail on $kind"
+    does 0 pbx-a mark "with recordings on $kind"
     within 10 is_after "$EPOCHSECONDS"
     # In this zone, it is 10:15 now.
     zone=$(date -u -d "@$((EPOCHSECONDS - 36900))" +PBX%T)
-    must rm -r /mnt/$kind/voicemail
-    does 0 pbx-a mark "without voicemail on $kind"
+    must rm -r /mnt/$kind/monitor
+    does 0 pbx-a mark "without recordings on $kind"
 
     TZ=$zone follow 1 $kind
-    must diff -r /run/voicemail /mnt/$kind/voicemail
+    must diff -r /run/monitor /mnt/$kind/monitor
     within 60 writes_exceed "$(wc -l < /run/synced)"
     touch /run/stop
     must wait $writing
@@ -65,8 +65,8 @@ for kind in ext4 xfs; do
     follow 2 $kind
 done
 
-does 0 pbx-b attach --timeout 120 ext4 /run/old --at "with voicemail on ext4"
-does 0 pbx-a attach ext4 /dev/nbd1 --at "with voicemail on ext4"
+does 0 pbx-b attach --timeout 120 ext4 /run/old --at "with recordings on ext4"
+does 0 pbx-a attach ext4 /dev/nbd1 --at "with recordings on ext4"
 must dmsetup create old --table "0 65536 linear /dev/nbd1 0"
 must test -L /dev/mapper/old
 must linked ""
@@ -87,12 +87,12 @@ must umount /mnt/old-ext4
 does 0 pbx-a detach --timeout 120 /dev/nbd1
 must rmdir /run/replicator-points
 
-does 0 pbx-a attach ext4 /dev/nbd1 --at "without voicemail on ext4"
+does 0 pbx-a attach ext4 /dev/nbd1 --at "without recordings on ext4"
 must mount /dev/nbd1 /mnt/old-ext4
-must test ! -e /mnt/old-ext4/voicemail
+must test ! -e /mnt/old-ext4/monitor
 does 0 pbx-a attach --timeout 120 --take-over ext4 /dev/nbd1
 must mount /dev/nbd1 /mnt/ext4
-must diff -r /run/voicemail /mnt/ext4/voicemail
+must diff -r /run/monitor /mnt/ext4/monitor
 within 30 linked nbd1
 must rmdir /run/replicator-points
 say "detach cleans up after a killed server, and a failover takes its device from a point"

@@ -12,7 +12,7 @@ scratch
 share_nodes
 share=$T/share
 blocks undo "Get a deleted directory back" undo
-# The guest keeps the voicemail in the root of each volume.
+# The guest keeps the recordings in the root of each volume.
 sed -i 's|/var/spool/asterisk||g' "$share/block-undo-1"
 boot points 768M "$here/kernel/points-guest.sh" "ubda=$T/disk"
 until_halted 1200
