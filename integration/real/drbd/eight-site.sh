@@ -45,7 +45,7 @@ bytes=$(tail -n 1 "$T/said.log")
 prepare() {
     on pbx-a "replctl init pbx --from-drbd r0 --repl-witness pbx-w=10.77.0.254" > "$steps" || die "init"
     ! grep -q '^replctl: .*\(in use\|blank\)' "$steps" || die "init warns that DRBD uses its disks"
-    run pbx-b "$(step "$steps" "On every other host:")"
+    run pbx-b "$(init_for_others < "$steps")"
     for n in pbx-a pbx-b; do
         on $n "printf '\n[policy]\nmemory = \"64MiB\"\ndisk_timeout_ms = 30000\nlease_ms = 3000\n' >> /etc/replicator/pbx.toml; sync; cat /etc/replicator/pbx.toml" > "$T/$n.toml"
     done

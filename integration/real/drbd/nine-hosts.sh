@@ -102,7 +102,7 @@ prepare_move() {
     local n
     on "$1" "replctl init pbx --from-drbd $resource" > "$steps" || die "init"
     for n in "${names[@]}"; do
-        [ "$n" = "$1" ] || run "$n" "$(step "$steps" "On every other host:")"
+        [ "$n" = "$1" ] || run "$n" "$(init_for_others < "$steps")"
         # All disks are files on one real disk, which can stall.
         run "$n" "printf '\n[policy]\ndisk_timeout_ms = 30000\n' >> /etc/replicator/pbx.toml && sync"
     done

@@ -30,7 +30,7 @@ await_copies() {
 # start_site DISKS TIEBREAKERS BOOT-UNIT [OPTION OF create-md...]: leaves the service running on pbx-a,
 # and each host prepared for the move. The variable MIB changes the size of the disks.
 start_site() {
-    local n sections='' all=(pbx-{a..e})
+    local n send sections='' all=(pbx-{a..e})
     names=("${all[@]:0:$1 + $2}") with_disk=("${all[@]:0:$1}") others=${all[*]:1:$1 + $2 - 1} boot_unit=$3
     for n in "${names[@]}"; do
         sections+="on $n { node-id $((number[$n] - 1)); address 10.77.0.${number[$n]}:7789;"
@@ -56,7 +56,12 @@ END
     await_copies
     run pbx-a "mkfs.ext4 -q -b 4096 -E nodiscard /dev/drbd0 && mount /dev/drbd0 /srv/pbx && systemctl start -- calls"
     on pbx-a "replctl init pbx --from-drbd r0 --journal 16MiB" > "$steps" || die "init"
-    on_each "$others" "$(step "$steps" "On every other host:")"
+    on_each "${with_disk[*]:1}" "$(init_for_others < "$steps")"
+    for n in "${names[@]:$1}"; do
+        # The guests have no ssh.
+        send=$(step "$steps" "On this host, for $n") || exit
+        run "$n" "echo '$(on pbx-a "${send%% | ssh *}")' | bash -c ${send#* | ssh * }"
+    done
     on_each "${names[*]}" "printf '\n[policy]\nmemory = \"64MiB\"\ndisk_timeout_ms = 30000\nlease_ms = 3000\n' >> /etc/replicator/pbx.toml; sync"
     say "DRBD $(on pbx-a "sed -n '1s/version: \([^ ]*\).*/\1/p' /proc/drbd") serves with $1 disks on ${#names[@]} hosts"
 }

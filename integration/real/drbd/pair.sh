@@ -114,7 +114,7 @@ third=()
 ! has_witness || third=(--repl-witness pbx-w=10.0.0.3)
 enter pbx-a env PATH="$T/drbd:$PATH" replctl --config "$config" init --from-drbd r0 "${third[@]}" \
     --data-dir "$T/%n/data" --journal 64MiB > "$steps" 2>&1 || die "init"
-typed pbx-b "$(step "$steps" "On every other host:") --force"
+typed pbx-b "$(init_for_others < "$steps") --force"
 printf '\n[policy]\nmemory = "64MiB"\ndisk_timeout_ms = 30000\n' >> "$config"
 ! has_witness || enter pbx-a replctl certs witness | "$bin/repl-witness" --dir "$T/witness" add > /dev/null || die "the enrolment"
 began=$SECONDS
