@@ -96,7 +96,10 @@ typed() {
     enter "$1" env PATH="$T/drbd:$PATH" bash -exc "${2//repld --config*&/systemctl enable --now repld@pbx}" >> "$T/typed.log" 2>&1 || die "on $1: $2"
 }
 runs_on() { revive && enter "$1" crm_resource --resource asterisk --locate 2> /dev/null | grep -q "running on: $1"; }
-is_healthy() { revive && enter "$1" replctl status --all 2> /dev/null | grep -q '^pbx is ok' && [ "$(enter "$1" crm_node --partition 2> /dev/null | wc -w)" = 2 ]; }
+is_healthy() {
+    revive && enter "$1" replctl status --all > "$T/status.log" 2>&1 && grep -q '^pbx is ok' "$T/status.log" &&
+        [ "$(enter "$1" crm_node --partition 2> /dev/null | wc -w)" = 2 ]
+}
 calls=0
 # calls HOST: checks that the host's file system has every earlier record, then appends another
 calls() {
