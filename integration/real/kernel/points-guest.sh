@@ -62,7 +62,7 @@ for kind in ext4 xfs; do
     does 0 pbx-a detach --timeout 120 /dev/nbd0
     must udevadm trigger --action=change /dev/nbd0 /dev/nbd1
     within 30 linked ""
-    follow 2 $kind
+    follow 3 $kind
 done
 
 does 0 pbx-b attach --timeout 120 ext4 /run/old --at "with recordings on ext4"
