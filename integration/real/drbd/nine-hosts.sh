@@ -41,6 +41,9 @@ exit 1
 END
 chmod 755 "$files/usr/local/bin/calls"
 printf '[Service]\nExecStart=/usr/local/bin/calls\n' > "$files/etc/systemd/system/calls.service"
+# A guest's disk has no serial number, and a store needs a lasting name.
+mkdir -p "$files/etc/udev/rules.d"
+echo 'KERNEL=="ubda", ENV{ID_SERIAL}="disk"' > "$files/etc/udev/rules.d/59-serial.rules"
 
 # start_drbd RESOURCE OPTIONS: boots the guests, and leaves DRBD up and Secondary with an empty XFS
 start_drbd() {
