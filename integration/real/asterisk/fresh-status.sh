@@ -55,7 +55,7 @@ after pbx-a "replctl backup --enable && replctl adjust --all --yes" "^pbx is ok"
 after pbx-a "replctl backup" "^pbx is ok.*last good backup"
 
 since=$EPOCHSECONDS
-after pbx-b "replctl protect --revert --yes" "no other node can take over" "is running on|did not finish|path-lost|no-auto-failover"
+after pbx-b "replctl protect --revert --yes" "no other node can take over.*To finish the revert" "is running on|did not finish|path-lost|no-auto-failover"
 after pbx-b "replctl protect --yes" "^pbx is ok: pbx-a $ok"
 run pbx-b "replctl protect --revert --yes"
 after pbx-a "replctl protect --revert --yes" "^pbx is ok: pbx-a $by_hand" "protect|path-lost|auto-failover|service-down|/srv/pbx"

@@ -180,6 +180,7 @@ fn config_file(runs: &Config, node: &Node, parsed: &mut Memo<String, Parsed>) ->
         step: record.step,
         reverted_at: record.reverted_at,
         protected_in_epoch: record.protected_in_epoch,
+        left_in_epoch: record.left_in_epoch,
     })
 }
 

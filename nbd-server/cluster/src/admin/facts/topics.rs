@@ -87,6 +87,9 @@ pub(crate) struct ConfigFile {
     /// The epoch in which `protect` has first finished on the host. Up to 0.6.0, it is not recorded.
     #[serde(default)]
     pub(crate) protected_in_epoch: Option<u64>,
+    /// The epoch in which a revert has taken the host out as a standby.
+    #[serde(default)]
+    pub(crate) left_in_epoch: Option<u64>,
 }
 
 /// The settings with which the host runs, as far as a failover depends on them.

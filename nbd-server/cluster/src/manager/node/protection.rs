@@ -61,6 +61,7 @@ pub(crate) struct Stored {
     pub(crate) step: Step,
     pub(crate) reverted_at: Option<(u64, u64)>,
     pub(crate) protected_in_epoch: Option<u64>,
+    pub(crate) left_in_epoch: Option<u64>,
 }
 
 pub(crate) fn stored(node: &Node) -> io::Result<Stored> {

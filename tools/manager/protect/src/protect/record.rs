@@ -67,6 +67,8 @@ pub(super) struct Record {
     pub(super) reverted_at: Option<(u64, u64)>,
     /// The epoch in which this host was first protected. `repld` reads this key.
     pub(super) protected_in_epoch: Option<u64>,
+    /// The epoch in which a revert has taken this host out as a standby. `repld` reads this key.
+    pub(super) left_in_epoch: Option<u64>,
 }
 
 impl Record {

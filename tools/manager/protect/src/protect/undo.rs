@@ -170,10 +170,13 @@ pub(super) fn forget(job: &mut Job<'_>) -> Result<(), Failure> {
     carried::forget(job)?;
     // The disk stays in use after a standby has left.
     let is_local = matches!(job.record.step, Step::Copying | Step::Returned);
-    let unused = status_of(job.node)
-        .ok()
-        .filter(|own| is_local && own.peers.iter().all(|peer| peer.role != Role::Primary));
+    let own = status_of(job.node).ok();
+    let left = own.as_ref().filter(|_| job.record.step == Step::Leaving);
+    let left_in_epoch = left.map(|own| own.epoch);
+    let unused =
+        own.filter(|own| is_local && own.peers.iter().all(|peer| peer.role != Role::Primary));
     job.record = Record {
+        left_in_epoch,
         reverted_at: unused.and_then(|own| Some((own.epoch, own.seq.durable?))),
         formatting: job.record.formatting.take(),
         ..Record::default()

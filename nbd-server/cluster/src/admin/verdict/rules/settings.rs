@@ -253,13 +253,21 @@ pub(super) fn setup(pair: Pair<'_>) -> Found {
 
 /// Finds a standby on which `replctl protect` has yet to run.
 pub fn not_joined(pair: Pair<'_>) -> Result<Option<Problem>, Unknown> {
-    let ((ours, theirs), standby) = (pair.get(&CONFIG_FILE)?, pair.names().1);
+    let ((ours, theirs), (active, standby)) = (pair.get(&CONFIG_FILE)?, pair.names());
     // An unfinished command may still change the active host's section.
     let service = pair.active.get(&LOADED)?.service;
     let Some(service) = service.filter(|_| ours.step.continuation().is_none()) else {
         return Ok(None);
     };
-    let why = if theirs.storage_digest != Some(service.storage_digest) {
+    // A later `protect` on the active host has a higher epoch.
+    let has_left = theirs.storage_digest.is_none()
+        && (theirs.left_in_epoch).is_some_and(|epoch| Some(epoch) >= ours.protected_in_epoch);
+    let why = if has_left {
+        format!(
+            "protect --revert has run there. To finish the revert, repeat it on the other hosts, and \
+             last on {active}"
+        )
+    } else if theirs.storage_digest != Some(service.storage_digest) {
         let more = pair.config.provider().map_or("", |_| " or no provider");
         format!("its [service] is missing or has other directories{more}")
     } else if (ours.step, theirs.step) == (Step::Protected, Step::Idle)
@@ -272,12 +280,11 @@ pub fn not_joined(pair: Pair<'_>) -> Result<Option<Problem>, Unknown> {
         return Ok(None);
     };
     let text = format!("{standby} cannot take over the service, because {why}");
-    let step = Advice::replctl(
-        pair.config,
-        standby,
-        "set it up for the service",
-        "protect --yes",
-    );
+    let purpose = match has_left {
+        true => "or keep the service protected",
+        false => "set it up for the service",
+    };
+    let step = Advice::replctl(pair.config, standby, purpose, "protect --yes");
     Ok(Some(
         Problem::difference(standby, Code::Unprotected, Harm::NoStart, text).with([step]),
     ))

@@ -400,6 +400,22 @@ fn an_unfinished_revert_has_one_command_and_shows_the_outage() {
 }
 
 #[test]
+fn a_standby_that_has_left_names_the_rest_of_the_revert() {
+    for (protected_in_epoch, is_reverting) in [(None, true), (Some(3), true), (Some(4), false)] {
+        let mut scene = equal("abw");
+        edit(facts_of(&mut scene, "a"), CONFIG_FILE, |file| {
+            file.protected_in_epoch = protected_in_epoch
+        });
+        edit(facts_of(&mut scene, "b"), CONFIG_FILE, |file| {
+            (file.step, file.storage_digest, file.left_in_epoch) = (Step::Idle, None, Some(3))
+        });
+        let text = &scene.verdict().causes[0].text;
+        assert_eq!(text.ends_with("and last on a"), is_reverting, "{text}");
+        assert_eq!(scene.commands(), ["b# replctl protect --yes"]);
+    }
+}
+
+#[test]
 fn a_standby_without_the_section_for_a_failover_is_no_successor() {
     let mut scene = equal("abw");
     for name in ["a", "b"] {
