@@ -231,13 +231,15 @@ follow_check() {
     done
     die "the commands of replctl check leave a warning"
 }
-# follow_status HOST: runs there the commands that the verdict gives against Pacemaker's obstacles
+# follow_status HOST: runs there the commands that the verdict gives against Pacemaker's obstacles, if it has any
 follow_status() {
     # On a busy machine, Pacemaker may not answer in time for one verdict.
-    wait_for 60 "the verdict on $1 has commands for Pacemaker" keep_commands_of_status "$1"
+    wait_for 60 "the verdict on $1 is ok, or has commands for Pacemaker" keep_commands_of_status "$1"
     run "$1" "set -e; $(< "$T/commands-of-status")"
 }
 keep_commands_of_status() {
-    on "$1" "replctl status --all" | sed -n '/\[pacemaker-blocks\]$/,/^$/s/^    \(c[ri][mb]\)/\1/p' > "$T/commands-of-status"
-    [ -s "$T/commands-of-status" ]
+    local verdict
+    verdict=$(on "$1" "replctl status --all")
+    sed -n '/\[pacemaker-blocks\]$/,/^$/s/^    \(c[ri][mb]\)/\1/p' <<< "$verdict" > "$T/commands-of-status"
+    [[ -s $T/commands-of-status || $verdict == "pbx is ok:"*"Pacemaker would move"* ]]
 }
