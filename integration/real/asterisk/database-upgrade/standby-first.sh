@@ -4,7 +4,7 @@ spoils_site
 run pbx-b "$install_new"
 has_verdict pbx-a "^pbx is degraded: pbx-a serves; no other node can take over.*upgrade MariaDB on pbx-a"
 fails pbx-a "another release" "replctl can-stop"
-fails pbx-a "could not move back" "replctl drill --yes"
+fails pbx-a "nothing was stopped.*for good" "replctl drill --yes"
 fails pbx-a "for good.*upgrade MariaDB on pbx-a too" "replctl move pbx-b"
 
 # The installed programs are equal, but the old server still runs.
