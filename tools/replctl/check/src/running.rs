@@ -85,9 +85,9 @@ pub(super) fn check(host: &Host<'_>) -> Vec<Outcome> {
         Err(_) if !host.is_running => Vec::new(),
         Err(error) => vec![Problem::unchecked("the health of repld", error)],
     };
-    // The screen has a newer audit already.
-    let has_audit = host.problems().any(|told| told.is(Code::NotReplicated));
-    found.retain(|new| !(has_audit && new.is(Code::NotReplicated)));
+    // The screen has its own audit, but only `auto-failover` remembers files that are closed by now.
+    let audit = || host.problems().filter(|told| told.is(Code::NotReplicated));
+    found.retain(|new| !audit().any(|told| new.text.contains(&told.text)));
     // Scripts rely on the exit code: a fault that `check` rates as a warning stays one.
     for new in &mut found {
         if (host.problems()).any(|told| told.code == new.code && !told.is_failure()) {
@@ -123,7 +123,27 @@ fn problems(config: &Config, report: &Status) -> Vec<Problem> {
 
 #[cfg(test)]
 mod tests {
+    use repl_cluster::admin::faults::not_replicated;
+
     use super::*;
+
+    #[test]
+    fn a_finding_of_an_earlier_audit_is_shown_unless_the_screen_has_it() {
+        let site = repl_testing::Site::new("abc");
+        let repld = site.mock_repld();
+        let [current, closed] = ["keeps data in /sounds", "has written to /calls/1.wav"]
+            .map(|text| Problem::warning(Code::NotReplicated, text));
+        let findings = [&current, &closed].map(|found| not_replicated("a", found));
+        repld.change(|r| *r = Status::merge(r.clone(), findings.into()));
+        let mut host = Host::new(&site.config, site.node());
+        host.lines = vec![("audit", Err(current))];
+        let found = check(&host).into_iter().map(Result::unwrap_err);
+        let audited = found.filter(|problem| problem.is(Code::NotReplicated));
+        assert_eq!(
+            Vec::from_iter(audited.map(|problem| problem.text)),
+            ["on a, has written to /calls/1.wav"]
+        );
+    }
 
     #[test]
     fn a_fault_fails_unless_it_is_a_notice_or_check_has_rated_it_a_warning() {
