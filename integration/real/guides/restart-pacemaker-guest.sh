@@ -43,7 +43,7 @@ for n in "${hosts[@]}"; do
 done
 within 60 is_mounted
 say "Pacemaker has mounted the volume"
-within 60 is_whole
+within 30 is_whole
 start_client
 before=$(actions)
 say "Pacemaker runs PostgreSQL on pbx-a"

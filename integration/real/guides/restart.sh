@@ -55,4 +55,4 @@ else
 fi
 
 boot_hosts restart
-until_halted 1500
+until_halted 2400
