@@ -21,7 +21,7 @@ printf '[web]\nlisten = "127.0.0.1:8443"\n[web.passwords]\n' >> /etc/replicator/
 echo "a long password" | replctl web --hash-password anna | grep '^"anna"' >> /etc/replicator/pbx.toml
 systemctl restart replicator-web@pbx
 systemctl start replicator-{verify,backup}@pbx.timer
-for unit in repld replicator-{failover,silencer,web}; do systemctl is-active $unit@pbx; done
+for unit in repld replicator-{failover,guard,web}; do systemctl is-active $unit@pbx; done
 END
 run pbx-a "! grep -w cpu /sys/fs/cgroup/cgroup.subtree_control"
 run pbx-a "! grep -rE '^((Startup)?CPU(Weight|Shares|Quota)|Delegate)' /{usr/lib,etc,run}/systemd --include '*repl*' --include 'run-*.scope'"
