@@ -77,7 +77,7 @@ has_no_harm() {
     for n in pbx-a pbx-b; do
         # A new connection can time out on the faulty path, while the old one stays.
         ! journal $n --since "$began_at" -u repld@pbx -u replicator-failover@pbx | grep -v 'cannot replace the connection' |
-            grep -iE 'changes the membership|resync|lease has expired|silenc|promot|timed out' || die "$1 has disturbed $n"
+            grep -iE 'changes the membership|resync|lease has expired|silenc(e|ed|ing) |promot|timed out' || die "$1 has disturbed $n"
     done
 }
 

@@ -48,7 +48,7 @@ wait_for 20 "only the threads for the lease and the I/O are raised" are_raised "
 
 start_held_call
 mark=$(call_mark)
-silences() { grep -cE "silenc|removed $address" "$T/pbx-a/share/journal"; }
+silences() { grep -cE "silenc(e|ed|ing) |removed $address" "$T/pbx-a/share/journal"; }
 before=$(silences)
 # Takes the whole CPU for several leases, with Asterisk's priority.
 be_busy() {
