@@ -4,7 +4,7 @@
 #   pack.sh [--list | PACK...]   all packs, or only these
 #
 #   PACKS=DIRECTORY   gets the files PACK.tar.xz; without it, they are not kept
-#   RELEASED=COMMIT   the version; the default is the last release. An older one has only the pack "leased"
+#   RELEASED=COMMIT   the version; the default is that of released-build.sh. One before 0.7.0 has only the pack "leased"
 #
 # The pack of a cluster has each node's data directory, and in images/ the volumes as the client wrote
 # them: at each mark, and in "last" at the end. The secrets in the packs protect nothing.

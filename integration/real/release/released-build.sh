@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2154
 # Builds the programs of a released commit into $released/ci. RELEASED names the commit; the default
-# is the last release, 0.7.0. Source this file after lib.sh. Several scripts may use it at once.
+# is 0.7.0, the release before this version. Source this file after lib.sh. Several scripts may use it at once.
 #
 # No test runs an older version, but pack.sh can pack its files:
 #   0.6.0 530c67b7    0.4.0 1ebca25f    0.2.0 86447a2d              0.1.0, final build cc2b0b35
@@ -37,8 +37,8 @@ compile_released() {
     mkdir -p "$source" "$released/ci/deps"
     # With the commit's times, cargo would take the current crates of the same version for the released ones.
     git -C "$root" archive "$commit" | tar xm -C "$source" || die "no sources of $commit"
-    # The scripts install these files of the release from today's paths.
-    (cd "$source/tools" && mkdir -p packaging pacemaker fence &&
+    # The scripts install these files from today's paths, which 0.7.0 and older releases lack.
+    [ -d "$source/tools/packaging" ] || (cd "$source/tools" && mkdir -p packaging pacemaker fence &&
         ln -s ../systemd ../packages/{debian,witness} packaging && ln -s ../ocf pacemaker && ln -s ../reset-when-fenced fence) || die "no links"
     if ! grep -q '^\[profile\.ci\]' "$source/Cargo.toml"; then
         sed -i -e '/^serde = /s/"derive"/"derive", "alloc"/' \
