@@ -24,4 +24,4 @@ pub use network::Network;
 pub use reader::read_until;
 pub use rng::{Rng, test_seed};
 pub use scene::{BOUND, MEMORY, MIB, Scene, await_disconnect, roomy, small};
-pub use skip::report_skip;
+pub use skip::{has_xz, report_skip};

@@ -21,3 +21,10 @@ pub fn report_skip(reason: &str) {
         written.expect("the file of the skips is writable");
     }
 }
+
+/// Returns whether `tar` can open the packed files of a release, and reports a skip otherwise.
+#[must_use]
+pub fn has_xz() -> bool {
+    let found = std::process::Command::new("xz").arg("--version").output();
+    found.inspect_err(|_| report_skip("needs xz")).is_ok()
+}

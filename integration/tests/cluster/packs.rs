@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use integration::{BOUND, MIB, Scene, small};
+use integration::{BOUND, MIB, Scene, has_xz, small};
 use repl_cluster::admin::Status;
 use repl_cluster::config::Config;
 use repl_cluster::node::points::Files;
@@ -113,6 +113,9 @@ fn assert_points(scene: &mut Scene, mark: &str) {
 
 #[test]
 fn a_killed_cluster_replays_its_journals_and_keeps_its_points() {
+    if !has_xz() {
+        return;
+    }
     for release in RELEASES {
         let more = UNDO.to_owned();
         let mut scene = unpacked(release, "killed", Spec { more, ..small() });
@@ -134,6 +137,9 @@ fn a_killed_cluster_replays_its_journals_and_keeps_its_points() {
 
 #[test]
 fn a_killed_cluster_of_each_level_keeps_its_data_lease_and_mark_and_gets_the_newest_level() {
+    if !has_xz() {
+        return;
+    }
     for (release, level) in LEVELS {
         let more = if level >= 5 { UNDO } else { "" }.to_owned();
         let mut scene = unpacked(release, "leased", Spec { more, ..small() });
@@ -165,6 +171,9 @@ fn a_killed_cluster_of_each_level_keeps_its_data_lease_and_mark_and_gets_the_new
 
 #[test]
 fn an_adopted_cluster_has_its_images_on_every_node() {
+    if !has_xz() {
+        return;
+    }
     for release in RELEASES {
         let mut scene = unpacked(release, "adopted", small());
         scene.cluster.start_all().expect("the nodes start");
@@ -178,6 +187,9 @@ fn an_adopted_cluster_has_its_images_on_every_node() {
 
 #[test]
 fn the_witness_remembers_its_cluster_and_the_host_that_lacks_writes() {
+    if !has_xz() {
+        return;
+    }
     for release in RELEASES {
         let mut witness = Witness::stopped();
         let mut scene = unpacked(release, "witness", repl_witness::spec(witness.port()));

@@ -7,13 +7,16 @@
 use std::path::Path;
 use std::process::Command;
 
-use integration::{Scene, small};
+use integration::{Scene, has_xz, small};
 
 const BLOCK_BYTES: usize = 4096;
 const BLOCKS: usize = 24;
 
 #[test]
 fn data_directories_of_released_versions_open_without_loss() {
+    if !has_xz() {
+        return;
+    }
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/released");
     let packed = std::fs::read_dir(released).expect("a directory");
     let mut opened = 0;

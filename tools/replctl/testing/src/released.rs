@@ -35,6 +35,9 @@ pub fn standbys() -> Vec<Host> {
 }
 
 fn hosts(name: &str) -> Vec<Host> {
+    if !crate::skip::has_xz() {
+        return Vec::new();
+    }
     let releases = fs::read_dir(PACKS).unwrap();
     let packs = releases.map(|release| release.unwrap().path().join("protected.tar.xz"));
     let packs = packs.filter(|pack| pack.exists());
