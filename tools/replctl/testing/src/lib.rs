@@ -17,7 +17,7 @@ use repl_cluster::config::{Config, Node};
 use tempfile::TempDir;
 
 pub use repld::{MockRepld, add_volume, example_status, verified, write_lease};
-pub use skip::report_skip;
+pub use skip::{has_xz, report_skip};
 
 /// The resource `pbx`, with the volume `db` of 4 MiB. Nothing listens at its addresses.
 pub struct Site {

@@ -35,7 +35,7 @@ pub fn standbys() -> Vec<Host> {
 }
 
 fn hosts(name: &str) -> Vec<Host> {
-    if !crate::skip::has_xz() {
+    if !crate::has_xz() {
         return Vec::new();
     }
     let releases = fs::read_dir(PACKS).unwrap();
