@@ -36,8 +36,10 @@ sed -i '/^Version:/ s/$/~old/' "$T/old/DEBIAN/control"
 dpkg-deb -Znone --build "$T/old" "$share/old.deb" > /dev/null || die "dpkg-deb"
 
 if [ $manager = auto-failover ]; then
+    bound_s=1500
     share_units
 else
+    bound_s=2400
     cp "$here/cluster-corosync.conf" "$share/corosync.conf"
     corosync-keygen -l -k "$share/authkey" > "$T/keygen.log" || die "no key for Corosync"
     # Adapt the guide's configuration. Dummy replaces the systemd unit, for which Pacemaker needs
@@ -55,4 +57,4 @@ else
 fi
 
 boot_hosts restart
-until_halted 2400
+until_halted $bound_s
